@@ -136,7 +136,7 @@ impl ContinuousBackup {
         // On another node, a missing directory means that the share is not mounted. And no request may create one.
         let creates = self.flag.as_ref() == Some(&order.location);
         let (access, data_dir) = (
-            Access { creates, machine_credentials: self.machine_credentials, patience: None },
+            Access { creates, machine_credentials: self.machine_credentials, retry_policy: None },
             self.data_dir.clone(),
         );
         let open = move || {

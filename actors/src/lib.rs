@@ -38,10 +38,10 @@ pub use api::backup::{Backup, Padding};
 pub use api::copy::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
 pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 pub use api::page_stream::PageStream;
-pub use api::port_status::{
-    certificate_expiry, connection_usage, has_withdrawn, is_short_of_answer_memory, standing,
+pub use api::probes::{
+    certificate_expiry, connection_usage, has_withdrawn, is_short_of_answer_memory, liveness, readiness,
+    serves_reads, standing, start_obstacle, SECOND_CLUSTER,
 };
-pub use api::probes::{liveness, readiness, serves_reads, start_obstacle, SECOND_CLUSTER};
 pub use api::range_pages::{ItemFormat, RangePage, RangePages, RangeRest};
 pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
@@ -80,7 +80,7 @@ pub use vaultdb_consensus::api::{
     TransferStatus, TransferTotals,
 };
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
-pub use vaultdb_consensus::{IntegrityStatus, Site, Standing, ZoneStatus};
+pub use vaultdb_consensus::{IntegrityStatus, Site, SplitBrainStatus, ZoneStatus};
 pub use vaultdb_storage::{
     CacheStats, ChangeFilter, EntryFate, History, LogId, Lookup, Measure, ReadFailure, RevisionSummary,
     StoreStats, UnsafeTime, UsagePart, UsageReport, UsageRequest, USAGE_SCAN_BYTES,

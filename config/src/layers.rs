@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use vaultdb_kv::settings::Setting;
 use vaultdb_kv::NodeMode;
 
-use crate::error::{ConfigError, Place, Places};
+use crate::error::{ConfigError, Location, Locations};
 use crate::raw::{one_line, Raw};
 use crate::schema::{Config, SETTINGS};
 use crate::validate::validate;
@@ -55,13 +55,13 @@ pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
     }
     layers.apply_env(sources.env)?;
     for flag in sources.flags {
-        layers.apply(flag.key, &Raw::Text(flag.value), Place::Flag { name: flag.shown.into() })?;
+        layers.apply(flag.key, &Raw::Text(flag.value), Location::Flag { name: flag.shown.into() })?;
     }
-    let Layers { mut config, places } = layers;
-    if !places.0.contains_key("advertise_haddr") {
+    let Layers { mut config, locations } = layers;
+    if !locations.0.contains_key("advertise_haddr") {
         config.advertise_haddr.clone_from(&config.haddr);
     }
-    if !places.0.contains_key("advertise_raddr") {
+    if !locations.0.contains_key("advertise_raddr") {
         config.advertise_raddr.clone_from(&config.raddr);
     }
     if config.advertise_etcd_addr.is_none() {
@@ -72,28 +72,28 @@ pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
     }
     config
         .cluster_flags
-        .extend(Setting::ALL.into_iter().filter(|setting| places.0.contains_key(setting.name())));
-    validate(&config, &places)?;
+        .extend(Setting::ALL.into_iter().filter(|setting| locations.0.contains_key(setting.name())));
+    validate(&config, &locations)?;
     Ok(config)
 }
 
 #[derive(Default)]
 struct Layers {
     config: Config,
-    places: Places,
+    locations: Locations,
 }
 
 impl Layers {
-    fn apply(&mut self, key: &str, raw: &Raw, place: Place) -> Result<(), ConfigError> {
-        let setting = SETTINGS.iter().find(|setting| setting.key == key).ok_or_else(|| match &place {
-            Place::File { path, .. } => ConfigError::UnknownKey { path: path.clone(), key: one_line(key) },
-            Place::Variable { .. } | Place::Flag { .. } | Place::Default { .. } => {
-                ConfigError::Value { place: place.clone(), reason: "there is no such setting".into() }
+    fn apply(&mut self, key: &str, raw: &Raw, location: Location) -> Result<(), ConfigError> {
+        let setting = SETTINGS.iter().find(|setting| setting.key == key).ok_or_else(|| match &location {
+            Location::File { path, .. } => ConfigError::UnknownKey { path: path.clone(), key: one_line(key) },
+            Location::Variable { .. } | Location::Flag { .. } | Location::Default { .. } => {
+                ConfigError::Value { location: location.clone(), reason: "there is no such setting".into() }
             }
         })?;
         let set = (setting.set)(&mut self.config, raw);
-        set.map_err(|reason| ConfigError::Value { place: place.clone(), reason: one_line(&reason) })?;
-        self.places.0.insert(setting.key, place);
+        set.map_err(|reason| ConfigError::Value { location: location.clone(), reason: one_line(&reason) })?;
+        self.locations.0.insert(setting.key, location);
         Ok(())
     }
 
@@ -106,8 +106,8 @@ impl Layers {
             ConfigError::Syntax { path: one_line(file.path), line, reason }
         })?;
         for (key, value) in table {
-            let place = Place::File { path: one_line(file.path), key: one_line(&key) };
-            self.apply(&key, &Raw::from(value), place)?;
+            let location = Location::File { path: one_line(file.path), key: one_line(&key) };
+            self.apply(&key, &Raw::from(value), location)?;
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ impl Layers {
             let name = one_line(&name);
             if let Some(setting) = SETTINGS.iter().find(|setting| setting.key.to_ascii_uppercase() == suffix)
             {
-                self.apply(setting.key, &Raw::Text(value), Place::Variable { name })?;
+                self.apply(setting.key, &Raw::Text(value), Location::Variable { name })?;
             } else if let Some(key) = similar_key(suffix) {
                 let meant = format!("{ENV_PREFIX}{}", key.to_ascii_uppercase());
                 return Err(ConfigError::UnknownVariable { name, meant });

@@ -16,7 +16,7 @@ mod site_tests;
 mod validate;
 
 pub use cluster_settings::{cluster_setting, parse_cluster_setting};
-pub use error::{ConfigError, Place};
+pub use error::{ConfigError, Location};
 pub use layers::{load, FileText, FlagValue, Sources};
 pub use memory::MemoryShares;
 pub use schema::{

@@ -2,7 +2,7 @@
 
 use vaultdb_kv::member::is_loopback;
 
-use crate::error::{ConfigError, Place, Places};
+use crate::error::{ConfigError, Location, Locations};
 use crate::schema::Config;
 
 /// Heartbeats within the shortest election timeout, so that a few lost ones do not start an election.
@@ -10,17 +10,17 @@ const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
 /// Election timeouts after which a silent member may be removed, so that a failover or a restart is not enough.
 const ELECTIONS_PER_REMOVAL_MIN: u64 = 5;
 
-pub(crate) fn validate(config: &Config, places: &Places) -> Result<(), ConfigError> {
+pub(crate) fn validate(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     check_required(config)?;
-    check_cluster(config, places)?;
-    check_restore(config, places)?;
-    check_site(config, places)?;
-    check_backup(config, places)?;
-    check_etcd(config, places)?;
-    check_security(config, places)?;
-    check_health(config, places)?;
-    check_elections(config, places)?;
-    check_restoring_peers(config, places)
+    check_cluster(config, locations)?;
+    check_restore(config, locations)?;
+    check_site(config, locations)?;
+    check_backup(config, locations)?;
+    check_etcd(config, locations)?;
+    check_security(config, locations)?;
+    check_health(config, locations)?;
+    check_elections(config, locations)?;
+    check_restoring_peers(config, locations)
 }
 
 fn check_required(config: &Config) -> Result<(), ConfigError> {
@@ -44,96 +44,101 @@ fn check_required(config: &Config) -> Result<(), ConfigError> {
 }
 
 /// `reason` begins with the invalid value. The first of `keys` that the user has set is named.
-fn check(places: &Places, is_valid: bool, keys: &[&'static str], reason: String) -> Result<(), ConfigError> {
+fn check(
+    locations: &Locations,
+    is_valid: bool,
+    keys: &[&'static str],
+    reason: String,
+) -> Result<(), ConfigError> {
     match is_valid {
         true => Ok(()),
-        false => Err(ConfigError::Value { place: places.of(keys), reason }),
+        false => Err(ConfigError::Value { location: locations.of(keys), reason }),
     }
 }
 
-fn check_cluster(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_cluster(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let reason = format!("\"{}\" is already the HTTP address: use another port", config.raddr);
-    check(places, config.haddr != config.raddr, &["raddr", "haddr"], reason)?;
+    check(locations, config.haddr != config.raddr, &["raddr", "haddr"], reason)?;
 
     let (expect, peers) = (config.bootstrap_expect, config.peers.len() as u64);
     let reason = "join and bootstrap_expect cannot be combined: remove one of them".into();
-    check(places, expect == 0 || config.join.is_empty(), &["bootstrap_expect"], reason)?;
+    check(locations, expect == 0 || config.join.is_empty(), &["bootstrap_expect"], reason)?;
 
     // Nodes that do not know all others could form two clusters.
     let others = expect.saturating_sub(1);
     let reason = format!(
         "bootstrap_expect is {expect}, but peers has {peers} addresses: list all {expect} nodes or the other {others}"
     );
-    check(places, peers == expect || peers == others, &["peers", "bootstrap_expect"], reason)
+    check(locations, peers == expect || peers == others, &["peers", "bootstrap_expect"], reason)
 }
 
-fn check_restore(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_restore(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let keys = ["restore_identity", "restore_to", "restore_cluster"];
     let reason = "nothing is restored: remove it, or also set restore_from".into();
     check(
-        places,
-        config.restore_from.is_some() || !keys.iter().any(|key| places.0.contains_key(key)),
+        locations,
+        config.restore_from.is_some() || !keys.iter().any(|key| locations.0.contains_key(key)),
         &keys,
         reason,
     )
 }
 
 /// Only its peers can tell a node that has lost its disk from one whose cluster is gone. In etcd mode, etcd's flags name them later.
-fn check_restoring_peers(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_restoring_peers(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let has_peers = config.mode.is_etcd() || (config.bootstrap_expect > 1 && !config.inmem);
     let reason = "needs a data directory, and bootstrap_expect and peers of at least 2 nodes: for a single node, use `vaultdb restore`";
-    check(places, config.restore_from.is_none() || has_peers, &["restore_from"], reason.into())
+    check(locations, config.restore_from.is_none() || has_peers, &["restore_from"], reason.into())
 }
 
-fn check_site(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_site(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let reason = "a tiebreaker votes, and a learner does not: remove tiebreaker or learner".into();
-    check(places, !(config.tiebreaker && config.learner), &["tiebreaker"], reason)?;
+    check(locations, !(config.tiebreaker && config.learner), &["tiebreaker"], reason)?;
 
     let reason =
         "a tiebreaker leads only while no other voter can: remove tiebreaker or leader_priority".into();
-    check(places, !config.tiebreaker || config.leader_priority == 0, &["leader_priority"], reason)
+    check(locations, !config.tiebreaker || config.leader_priority == 0, &["leader_priority"], reason)
 }
 
-fn check_backup(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_backup(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let reason = "the continuous backup is off: also set backup_to".into();
     check(
-        places,
-        places.0.contains_key("backup_to") || config.backup_recipient.is_empty(),
+        locations,
+        locations.0.contains_key("backup_to") || config.backup_recipient.is_empty(),
         &["backup_recipient"],
         reason,
     )
 }
 
-fn check_etcd(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_etcd(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let Some(address) = &config.etcd_addr else {
         let reason = "the etcd port is off: also set etcd_addr".into();
-        return check(places, config.advertise_etcd_addr.is_none(), &["advertise_etcd_addr"], reason);
+        return check(locations, config.advertise_etcd_addr.is_none(), &["advertise_etcd_addr"], reason);
     };
     let reason = format!("\"{address}\" is already the HTTP or Raft address: use another port");
-    check(places, ![&config.haddr, &config.raddr].contains(&address), &["etcd_addr"], reason)
+    check(locations, ![&config.haddr, &config.raddr].contains(&address), &["etcd_addr"], reason)
 }
 
-fn check_security(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let set = ["cluster_secret_file", "join_token", "tls_cert", "tls_client_ca"]
         .into_iter()
-        .find(|key| places.0.contains_key(key));
+        .find(|key| locations.0.contains_key(key));
     let reason = format!("cannot be combined with {}: remove one of them", set.unwrap_or_default());
-    check(places, !config.insecure || set.is_none(), &["insecure"], reason)?;
+    check(locations, !config.insecure || set.is_none(), &["insecure"], reason)?;
 
     let has_authority =
         config.client_cert_grants == vaultdb_kv::ClientCertGrants::User || config.tls_client_ca.is_some();
     let reason = "\"all\" applies to the certificates of tls_client_ca: also set that".into();
-    check(places, has_authority, &["client_cert_grants"], reason)?;
+    check(locations, has_authority, &["client_cert_grants"], reason)?;
 
     let (ca, cert, key) = (config.tls_ca.is_some(), config.tls_cert.is_some(), config.tls_key.is_some());
     // Client commands have this variable, too.
-    let is_of_clients = matches!(places.0.get("tls_ca"), Some(Place::Variable { .. })) && !cert;
+    let is_of_clients = matches!(locations.0.get("tls_ca"), Some(Location::Variable { .. })) && !cert;
     let reason = "tls_ca, tls_cert and tls_key must be set together".into();
-    check(places, cert == key && (ca == cert || is_of_clients), &["tls_cert", "tls_key", "tls_ca"], reason)
+    check(locations, cert == key && (ca == cert || is_of_clients), &["tls_cert", "tls_key", "tls_ca"], reason)
 }
 
 /// A component is degraded before it has failed.
-fn check_health(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_health(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let probe = ("health_probe_failed_ms", config.health.probe_failed);
     let store = ("health_store_failed_ms", config.health.store_failed);
     let fsync = ("health_fsync_failed_ms", config.health.fsync_failed);
@@ -146,28 +151,28 @@ fn check_health(config: &Config, places: &Places) -> Result<(), ConfigError> {
     ] {
         let (failed, degraded) = (failed.as_millis(), degraded.as_millis());
         let reason = format!("{failed} is not greater than {degraded_key}, which is {degraded}");
-        check(places, failed > degraded, &[key, degraded_key], reason)?;
+        check(locations, failed > degraded, &[key, degraded_key], reason)?;
     }
     Ok(())
 }
 
-fn check_elections(config: &Config, places: &Places) -> Result<(), ConfigError> {
+fn check_elections(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let heartbeat = config.raft.timing.heartbeat_interval_ms;
     let (min, max) = (config.raft.timing.election_timeout_ms_min, config.raft.timing.election_timeout_ms_max);
     let factor = HEARTBEATS_PER_ELECTION_MIN;
     let reason = format!("{min} is less than {factor} times heartbeat_interval_ms, which is {heartbeat}");
-    check(places, min >= heartbeat.saturating_mul(factor), &["election_timeout_ms_min"], reason)?;
+    check(locations, min >= heartbeat.saturating_mul(factor), &["election_timeout_ms_min"], reason)?;
 
     // Candidates with the same timeout would split the vote again and again.
     let reason = format!("{max} is not greater than election_timeout_ms_min, which is {min}");
-    check(places, max > min, &["election_timeout_ms_max"], reason)?;
+    check(locations, max > min, &["election_timeout_ms_max"], reason)?;
 
     let (removal, factor) = (config.raft.autopilot.dead_member_timeout_ms, ELECTIONS_PER_REMOVAL_MIN);
     let reason = format!(
         "{removal} is less than {factor} times election_timeout_ms_max, which is {max}; 0 never removes members"
     );
     let is_valid = removal == 0 || removal >= max.saturating_mul(factor);
-    check(places, is_valid, &["dead_member_timeout_ms"], reason)
+    check(locations, is_valid, &["dead_member_timeout_ms"], reason)
 }
 
 /// The first address at which other machines may reach the node.

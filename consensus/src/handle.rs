@@ -21,7 +21,7 @@ use crate::member_reports::{self, ReportRequest};
 use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::reachability::awaits_calls;
-use crate::membership::standing::Standing;
+use crate::membership::standing::SplitBrainStatus;
 use crate::peer_status::exchange::health_of;
 use crate::raft_service::Running;
 use crate::repair::corruption_watch::mark_corruption;
@@ -243,7 +243,7 @@ impl Consensus {
     }
 
     /// Cheap enough for each request.
-    pub fn standing(&self) -> Arc<Standing> {
+    pub fn standing(&self) -> Arc<SplitBrainStatus> {
         self.running.standing.current()
     }
 

@@ -30,12 +30,12 @@ pub struct Member {
 
 impl Member {
     /// A node that created its cluster alone is its only founder; `founders` is then empty.
-    pub fn founders_or_self(&self, founders: &[Founder]) -> Vec<Founder> {
+    pub fn founders_or_self(&self, founders: &[InitialVoter]) -> Vec<InitialVoter> {
         if !founders.is_empty() {
             return founders.to_owned();
         }
         let Member { id, name, instance, addr, .. } = self.clone();
-        vec![Founder { id, name, instance, addr }]
+        vec![InitialVoter { id, name, instance, addr }]
     }
 }
 
@@ -69,7 +69,7 @@ impl Newcomer {
 
 /// One of the first voters of a cluster that several nodes formed together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founder {
+pub struct InitialVoter {
     pub id: NodeId,
     #[serde(deserialize_with = "decode_node_name")]
     pub name: String,
@@ -87,11 +87,11 @@ pub struct Plan {
     pub cluster_id: String,
     /// Sorted by name; ids count from 1.
     #[serde(deserialize_with = "decode_founders")]
-    pub founders: Vec<Founder>,
+    pub founders: Vec<InitialVoter>,
 }
 
-fn decode_founders<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Founder>, D::Error> {
-    let founders = Vec::<Founder>::deserialize(deserializer)?;
+fn decode_founders<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<InitialVoter>, D::Error> {
+    let founders = Vec::<InitialVoter>::deserialize(deserializer)?;
     let are_numbered = (FIRST_NODE_ID..).zip(&founders).all(|(id, founder)| founder.id == id);
     match are_numbered && founders.is_sorted_by(|a, b| a.name < b.name) {
         true => Ok(founders),
@@ -102,7 +102,7 @@ fn decode_founders<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Fou
 impl Plan {
     /// `nodes` must be sorted by name.
     pub fn new(nodes: &[Newcomer]) -> Self {
-        let founder = |(id, node): (NodeId, &Newcomer)| Founder {
+        let founder = |(id, node): (NodeId, &Newcomer)| InitialVoter {
             id,
             name: node.name.clone(),
             instance: node.instance.clone(),
@@ -113,7 +113,7 @@ impl Plan {
     }
 
     pub fn is_of(&self, nodes: &[Newcomer]) -> bool {
-        let same = |(founder, node): (&Founder, &Newcomer)| {
+        let same = |(founder, node): (&InitialVoter, &Newcomer)| {
             founder.instance == node.instance
                 && founder.name == node.name
                 && founder.addr.raft == node.addr.raft
@@ -141,7 +141,7 @@ pub struct Identity {
     pub recovering_from: Option<String>,
     /// The first voters of a cluster that several nodes formed together, this one among them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub founders: Vec<Founder>,
+    pub founders: Vec<InitialVoter>,
     /// The log and the state are those of an unused cluster that this node has given up. The next start removes them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_abandoned_data: bool,

@@ -58,7 +58,7 @@ pub use library_logs::forward_library_logs;
 pub use log_entry::LogPayload;
 pub use log_place::wal_dir;
 pub use member_reports::ReportRequest;
-pub use membership::standing::Standing;
+pub use membership::standing::SplitBrainStatus;
 pub use options::{Autopilot, HistoryOptions, NodeMode, NodeOptions, RaftOptions, ScrubOptions, Timing};
 pub use site::Site;
 pub use start::ConsensusConfig;

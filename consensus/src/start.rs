@@ -21,7 +21,7 @@ use crate::context::Context;
 use crate::hint_files::HintFiles;
 use crate::history_compaction::{clean_history, compact_history};
 use crate::history_time::note_time;
-use crate::identity::{Founder, Member};
+use crate::identity::{InitialVoter, Member};
 use crate::leadership::contact::watch_contact;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
 use crate::leadership::monitor::monitor_leadership;
@@ -79,7 +79,7 @@ pub struct ConsensusConfig {
     /// This node created the cluster: without a log it begins one, with itself or all `founders` as voters.
     pub bootstrap: bool,
     /// The first voters of a cluster that several nodes formed together, this one included; otherwise empty.
-    pub founders: Vec<Founder>,
+    pub founders: Vec<InitialVoter>,
     /// This node has just begun the cluster that it proposed: it starts the first election at once.
     pub founding: bool,
     pub listener: Box<dyn Accept>,

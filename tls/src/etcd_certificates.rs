@@ -114,9 +114,6 @@ impl PeerCertificate {
     }
 
     /// Judges the certificates that a peer has shown in a successful handshake. It may wait for a file or a name server.
-    ///
-    /// # Errors
-    /// [`Flaw`].
     pub async fn check(&self, chain: Vec<CertificateDer<'static>>, side: Side) -> Result<(), Flaw> {
         let host = match &side {
             Side::Calling(ip) => ip.to_string(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::HttpRequest;
-use vaultdb_actors::{standing, Standing, WorkerHandle, SECOND_CLUSTER};
+use vaultdb_actors::{standing, SplitBrainStatus, WorkerHandle, SECOND_CLUSTER};
 
 use crate::problem::{Code, Problem};
 use crate::route::{Flag, Route};
@@ -18,7 +18,7 @@ const ANY: &str = "any";
 pub(crate) struct ClusterGuard {
     meant: Option<HeaderValue>,
     /// `None` until the node belongs to a cluster.
-    standing: Option<Arc<Standing>>,
+    standing: Option<Arc<SplitBrainStatus>>,
 }
 
 impl ClusterGuard {

@@ -10,7 +10,6 @@ pub(crate) mod leader_contact;
 pub mod leases;
 pub mod locks;
 pub(crate) mod page_stream;
-pub(crate) mod port_status;
 pub(crate) mod probes;
 pub mod quotas;
 pub(crate) mod range_pages;

@@ -1,12 +1,15 @@
-//! What `/livez` and `/readyz` check.
+//! What `/livez` and `/readyz` check, and what else the ports for clients report about the node.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
+use vaultdb_consensus::SplitBrainStatus;
 use vaultdb_kv::{Consistency, Health, Key, MemberRole, ReadError, Refusal};
+use vaultdb_tls::Expiry;
 
 use crate::api::leader_contact::leaderless;
-use crate::api::port_status::standing;
+use crate::connection_limit::ConnectionUsage;
 use crate::handle::WorkerHandle;
 use crate::health_monitor::PROBE_KEY;
 use crate::replica::Replica;
@@ -119,4 +122,29 @@ pub async fn serves_reads(handle: &WorkerHandle, deadline: Instant) -> Result<()
 
 fn check(name: &'static str, reason: Option<String>) -> CheckResult {
     CheckResult { name, ok: reason.is_none(), reason }
+}
+
+/// One for each port.
+pub fn connection_usage(handle: &WorkerHandle) -> Vec<ConnectionUsage> {
+    handle.state().connection_usage()
+}
+
+/// Whether less than a quarter of the memory for answers is free.
+pub fn is_short_of_answer_memory(handle: &WorkerHandle) -> bool {
+    handle.state().answer_bytes.available() < handle.state().options.shares.answer_bytes / 4
+}
+
+/// `None` unless the operator provides the certificate.
+pub fn certificate_expiry(handle: &WorkerHandle) -> Option<Expiry> {
+    handle.state().options.certificates.as_ref()?.own_expiry()
+}
+
+/// `None` until consensus has started. Cheap.
+pub fn standing(handle: &WorkerHandle) -> Option<Arc<SplitBrainStatus>> {
+    handle.state().replica().map(|replica| replica.standing())
+}
+
+/// Whether the node must serve no keys, because it belongs to another cluster than the one that it has founded.
+pub fn has_withdrawn(handle: &WorkerHandle) -> bool {
+    standing(handle).is_some_and(|standing| standing.has_withdrawn)
 }

@@ -1,26 +1,27 @@
 //! Runs the tasks of following for as long as the replicated state asks for them, and answers the questions of operators.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use actix::fut::wrap_future;
 use actix::{Actor, AsyncContext, Context, Handler, Message, SpawnHandle};
 use futures::FutureExt;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use vaultdb_kv::follow::{FollowState, Phase, Source};
-use vaultdb_kv::Revision;
+use vaultdb_kv::{Backoff, Revision};
 
 use super::audit::Audit;
-use super::credentials;
+use super::connection::{check_not_behind, Connection};
+use super::failure::Failure;
 use super::replication::replicate;
-use super::revision_poll::poll_revision;
 use super::session::Session;
 use super::standby::Standby;
-use super::stray_writes;
 use super::verification::{inspect, verify, Scope, Verified};
+use super::{credentials, stray_writes};
 use crate::node_state::NodeState;
 use crate::replica::Replica;
 use crate::replication_dispatcher::write_batcher::WriteBatcher;
@@ -35,6 +36,9 @@ use crate::status::EventKind;
 
 /// Polled, because a wake-up for each applied entry would slow down all clusters that do not follow.
 const STATE_POLL: Duration = Duration::from_millis(100);
+const REVISION_POLL: Duration = Duration::from_millis(200);
+/// Reads wait during these pauses.
+const REVISION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// Whether this cluster can follow the source, whose cluster id is not known yet.
 #[derive(Message)]
@@ -218,4 +222,49 @@ async fn replicate_while_leading(standby: &Standby, source: &Source, epoch: u64)
     }
     // The node stops.
     pending().await
+}
+
+/// Asks the source for its revision: regularly, and at once when a read waits. All reads share one request at a time.
+///
+/// It has a connection of its own, so that no response waits behind a page or a large revision.
+async fn poll_revision(standby: &Standby, source: &Source) -> Infallible {
+    let contact = &standby.state.source_contact;
+    let mut connection = None;
+    let turn = Cell::new(0);
+    let mut backoff = REVISION_BACKOFF;
+    contact.forget_problem();
+    // After a stop, another source or an earlier state of this one may be followed.
+    standby.arrivals.take();
+    loop {
+        let (position, question) = (standby.replica.store().revision(), contact.begin_question());
+        let head = ask_revision(standby, source, &mut connection, &turn).await;
+        let head = head.and_then(|head| check_not_behind(&head, position).map(|()| head));
+        let is_answered = head.is_ok();
+        if let Ok(head) = &head {
+            standby.arrivals.borrow_mut().note(head.revision, Instant::now());
+        }
+        contact.record(source, &question, position, head.map_err(|failure| failure.to_string()));
+        if is_answered {
+            backoff.reset();
+            drop(timeout(REVISION_POLL, contact.wanted.notified()).await);
+        } else {
+            sleep(backoff.next_pause()).await;
+        }
+    }
+}
+
+/// Fails only if a new connection does not help.
+async fn ask_revision(
+    standby: &Standby,
+    source: &Source,
+    connection: &mut Option<Connection>,
+    turn: &Cell<usize>,
+) -> Result<SourceHead, Failure> {
+    if let Some(open) = connection {
+        if let Ok(head) = open.head().await {
+            return Ok(head);
+        }
+    }
+    *connection = None;
+    Ok(connection.insert(standby.dial(source, turn).await?).first_head.clone())
 }

@@ -1,6 +1,6 @@
 //! The actor that talks to the source of a following cluster (ADR 33).
 //!
-//! - On every node, `revision_poll.rs` asks for the source's revision, for the lag and for linearizable reads, and `audit.rs`
+//! - On every node, `actor.rs` asks for the source's revision, for the lag and for linearizable reads, and `audit.rs`
 //!   compares all keys with the source.
 //! - On the leader, `replication.rs` takes a `copy.rs` of the keys, applies the `stream.rs` of later revisions, and decides what
 //!   follows a failure. `leases.rs` adds what watches do not show, and `lineage.rs` keeps a new copy from destroying data.
@@ -25,7 +25,6 @@ mod lineage;
 mod overlap;
 mod receiver;
 mod replication;
-mod revision_poll;
 mod session;
 mod standby;
 mod stray_writes;

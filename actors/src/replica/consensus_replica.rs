@@ -10,7 +10,7 @@ use vaultdb_consensus::api::{
     ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
+use vaultdb_consensus::{Consensus, IntegrityStatus, SplitBrainStatus};
 use vaultdb_kv::{
     Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision, Tokens,
     Versioned,
@@ -189,7 +189,7 @@ impl Replica for ConsensusReplica {
         DiskWait { log: self.consensus.log_standstill(), store: self.store.oldest_write_age() }
     }
 
-    fn standing(&self) -> Arc<Standing> {
+    fn standing(&self) -> Arc<SplitBrainStatus> {
         self.consensus.standing()
     }
 

@@ -12,7 +12,7 @@ use vaultdb_consensus::api::{
     ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
+use vaultdb_consensus::{Consensus, IntegrityStatus, SplitBrainStatus};
 use vaultdb_kv::{
     AdminError, Command, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
     Tokens, Versioned,
@@ -114,7 +114,7 @@ pub trait Replica: Send + Sync + 'static {
     fn store_stats(&self) -> StoreStats;
     fn disk_wait(&self) -> DiskWait;
     /// Cheap enough for each request.
-    fn standing(&self) -> Arc<Standing>;
+    fn standing(&self) -> Arc<SplitBrainStatus>;
     fn integrity(&self) -> IntegrityStatus;
     /// Cheap enough for each request.
     fn cluster_version(&self) -> u32;

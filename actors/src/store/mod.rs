@@ -6,8 +6,8 @@
 pub(crate) mod blocking;
 pub(crate) mod deadline;
 pub(crate) mod listings;
-mod read_batch;
 
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use vaultdb_kv::{Consistency, Freshness, Key, Page, PageRequest, ReadError, Revision, Versioned};
 use vaultdb_storage::Lookup;
 
+use crate::cadence::Cadence;
 use crate::fairness::cost::KEY_COST;
 use crate::fairness::stopwatch::{self, Spent};
 use crate::fairness::{FairSemaphore, Flow};
@@ -29,7 +30,6 @@ use crate::runtime::while_awaited::WhileAwaited;
 use crate::source::barrier::Barrier;
 use blocking::{as_bulk_work, read_disk, yield_to_writes};
 use listings::Listing;
-use read_batch::{ReadBatcher, WaitingRead};
 
 /// Answered through `reply`, so that the reads of a batch need no task each.
 #[derive(Debug, Message)]
@@ -284,5 +284,87 @@ impl Handler<Scan> for StoreActor {
             Ok((listing, page))
         };
         WhileAwaited(own_flow.run(with_spent(answer)).boxed_local())
+    }
+}
+
+trait WaitingRead: 'static {
+    /// Whether the caller went away.
+    fn is_abandoned(&self) -> bool;
+
+    /// Called with the result of the request. On success the local store is as fresh as this read needs.
+    fn finish(self, fresh: &Result<(), ReadError>);
+}
+
+/// The waiting reads of one consistency level on one worker.
+/// They need the leader's confirmation, and share one request to consensus.
+///
+/// Invariant: a read joins only a request that is sent after the read arrived.
+struct ReadBatcher<R>(Rc<BatcherState<R>>);
+
+struct BatcherState<R> {
+    barrier: Barrier,
+    level: Consistency,
+    next: RefCell<Batch<R>>,
+    cadence: Rc<Cadence>,
+    /// Whether a task runs [`BatcherState::send_next`].
+    is_sending: Cell<bool>,
+}
+
+/// Bounded by the number of admitted requests: reads whose callers went away are removed before it grows.
+struct Batch<R> {
+    reads: Vec<R>,
+    /// The latest deadline of all: a caller with an earlier one stops waiting by itself.
+    deadline: Option<Instant>,
+}
+
+impl<R> Default for Batch<R> {
+    fn default() -> Self {
+        Self { reads: Vec::new(), deadline: None }
+    }
+}
+
+impl<R: WaitingRead> ReadBatcher<R> {
+    /// Called on the worker's thread, whose arbiter runs the requests.
+    fn new(barrier: Barrier, level: Consistency) -> Self {
+        Self(Rc::new(BatcherState {
+            barrier,
+            level,
+            next: RefCell::default(),
+            cadence: Rc::default(),
+            is_sending: Cell::new(false),
+        }))
+    }
+
+    fn join(&self, read: R, deadline: Instant) {
+        let mut next = self.0.next.borrow_mut();
+        if next.reads.len() == next.reads.capacity() {
+            next.reads.retain(|read| !read.is_abandoned());
+        }
+        next.reads.push(read);
+        next.deadline = next.deadline.max(Some(deadline));
+        self.0.cadence.set_waiting(next.reads.len(), false);
+        if !self.0.is_sending.replace(true) {
+            // It runs after the reads that are ready now have joined.
+            actix_rt::spawn(self.0.clone().send_next());
+        }
+    }
+}
+
+impl<R: WaitingRead> BatcherState<R> {
+    /// Sends one request for the reads that have joined until it is due.
+    async fn send_next(self: Rc<Self>) {
+        self.cadence.due().await;
+        let Batch { mut reads, deadline } = self.next.take();
+        self.cadence.set_waiting(0, false);
+        self.is_sending.set(false);
+        reads.retain(|read| !read.is_abandoned());
+        let Some(deadline) = deadline.filter(|_| !reads.is_empty()) else { return };
+        self.cadence.clone().send(reads.len(), 0, async move {
+            let fresh = self.barrier.read_barrier(self.level.into(), deadline).await;
+            for read in reads {
+                read.finish(&fresh);
+            }
+            fresh.is_ok()
+        });
     }
 }

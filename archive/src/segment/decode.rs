@@ -40,9 +40,6 @@ enum State {
 
 impl SegmentReader {
     /// `input` must have the segment `object` of this cluster.
-    ///
-    /// # Errors
-    /// [`ArchiveError`].
     pub async fn begin(
         mut input: ObjectReader,
         cluster_id: &str,

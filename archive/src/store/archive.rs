@@ -22,7 +22,7 @@ use crate::error::ArchiveError;
 use crate::line::cluster_of;
 use crate::object::{Folder, Object};
 
-/// Longest wait for one step of the store, with its retries and without patience. Only a directory that hangs gets here.
+/// Longest wait for one step of the store, with its retries and without a `RetryPolicy`. Only a directory that hangs gets here.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 /// Objects in one listing: a year with a segment every 10 s. They take 48 bytes of memory each.
 const OBJECTS_MAX: usize = 4_000_000;
@@ -47,9 +47,6 @@ pub(crate) struct Deletion {
 
 impl Archive {
     /// Sends no request. Blocks while it opens a directory or reads the system's certificates.
-    ///
-    /// # Errors
-    /// [`ArchiveError`].
     pub fn open(location: &Location, access: Access) -> Result<Self, ArchiveError> {
         Self::open_with(location, access, &s3::environment())
     }
@@ -69,7 +66,7 @@ impl Archive {
             }
         };
         let step_timeout =
-            STEP_TIMEOUT + access.patience.map_or(Duration::ZERO, |patience| patience.time_max);
+            STEP_TIMEOUT + access.retry_policy.map_or(Duration::ZERO, |retry_policy| retry_policy.time_max);
         Ok(Self { step_timeout, ..Self::in_store(store, location.clone()) })
     }
 
@@ -114,9 +111,6 @@ impl Archive {
     }
 
     /// Lists all objects of a cluster.
-    ///
-    /// # Errors
-    /// [`ArchiveError::Store`].
     pub async fn catalog(&self, cluster_id: &str) -> Result<Catalog, ArchiveError> {
         // In this order, a full backup that is listed has its segments, even if the cluster writes meanwhile.
         let fulls = self.list(cluster_id, Folder::Full, 0).await?;

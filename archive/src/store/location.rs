@@ -5,7 +5,7 @@ use std::path::{Component, PathBuf};
 
 use object_store::path::Path;
 
-use super::patience::Patience;
+use super::transport::RetryPolicy;
 use crate::error::ArchiveError;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Access {
     pub creates: bool,
     /// Without keys in the environment, asks the cloud's metadata address for those of this machine or container.
     pub machine_credentials: bool,
-    pub patience: Option<Patience>,
+    pub retry_policy: Option<RetryPolicy>,
 }
 
 impl Location {
@@ -49,9 +49,6 @@ impl Location {
     }
 
     /// Refuses `my-bucket/vault` if there is no folder `my-bucket`: backups would go to the very disk that they are to outlive.
-    ///
-    /// # Errors
-    /// [`ArchiveError::Setting`].
     pub fn check_not_bucket(&self) -> Result<(), ArchiveError> {
         match (self, self.missing_bucket()) {
             (Self::Directory(path), Some(name)) if path.components().count() > 1 => {

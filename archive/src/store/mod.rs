@@ -10,7 +10,6 @@ mod download;
 #[cfg(test)]
 mod fake_s3;
 mod location;
-mod patience;
 mod reader;
 mod s3;
 #[cfg(test)]
@@ -20,6 +19,6 @@ mod writer;
 
 pub use archive::Archive;
 pub use location::{Access, Location};
-pub use patience::Patience;
 pub use reader::ObjectReader;
+pub use transport::RetryPolicy;
 pub use writer::{estimate_bytes, ObjectWriter};

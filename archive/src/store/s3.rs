@@ -17,7 +17,7 @@ use crate::error::ArchiveError;
 
 /// Longest wait for an answer or its next bytes. It includes sending the request, which may have a part of 8 MiB.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Few, so that a failure shows soon. The uploader begins again by itself, and commands have their patience.
+/// Few, so that a failure shows soon. The uploader begins again by itself, and commands have a `RetryPolicy`.
 const RETRIES_MAX: usize = 4;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// No retry begins later than this after the request.
@@ -36,7 +36,7 @@ pub(super) fn connect(bucket: &str, variables: &Variables, access: Access) -> Re
     let builder = configure(variables.clone().into_iter(), access.machine_credentials)
         .map_err(ArchiveError::Setting)?;
     let authorities = authorities(variables, &builder).map_err(ArchiveError::Setting)?;
-    let builder = builder.with_http_connector(Connector { authorities, patience: access.patience });
+    let builder = builder.with_http_connector(Connector { authorities, retry_policy: access.retry_policy });
     // Fails only if the process has one already.
     #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
     let _ = rustls::crypto::ring::default_provider().install_default();

@@ -15,8 +15,8 @@ use vaultdb_client::tls::provider;
 use super::archive::{Archive, Deletion};
 use super::fake_s3::{FakeS3, Quirk, PAGE};
 use super::location::{Access, Location};
-use super::patience::Patience;
 use super::reader::ObjectReader;
+use super::transport::RetryPolicy;
 use super::writer::ObjectWriter;
 use crate::encryption::{Identities, Recipients};
 use crate::error::ArchiveError;
@@ -28,12 +28,16 @@ const MIB: usize = 1 << 20;
 
 thread_local!(static TOLD: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) });
 
-fn patience(seconds: u64) -> Option<Patience> {
+fn retry_policy(seconds: u64) -> Option<RetryPolicy> {
     let tell = |line: &str| TOLD.with_borrow_mut(|told| told.push(line.into()));
-    Some(Patience { time_max: Duration::from_secs(seconds), tell })
+    Some(RetryPolicy { time_max: Duration::from_secs(seconds), tell })
 }
 
-fn open(s3: &FakeS3, patience: Option<Patience>, more: &[(&str, &str)]) -> Result<Archive, ArchiveError> {
+fn open(
+    s3: &FakeS3,
+    retry_policy: Option<RetryPolicy>,
+    more: &[(&str, &str)],
+) -> Result<Archive, ArchiveError> {
     // A proxy that is never used replaces that of the machine.
     let variables = [
         ("AWS_ACCESS_KEY_ID", "a"),
@@ -44,7 +48,7 @@ fn open(s3: &FakeS3, patience: Option<Patience>, more: &[(&str, &str)]) -> Resul
     ];
     let variables = variables.iter().chain(more).map(|&(name, value)| (name.into(), value.into())).collect();
     let location = Location::parse("s3://bucket/vault").unwrap();
-    Archive::open_with(&location, Access { patience, ..Access::default() }, &variables)
+    Archive::open_with(&location, Access { retry_policy, ..Access::default() }, &variables)
 }
 
 fn content(bytes: usize) -> Vec<u8> {
@@ -75,7 +79,7 @@ async fn a_command_outlasts_a_busy_store_at_every_step_and_says_so() {
             _ => None,
         }
     });
-    let archive = open(&s3, patience(30), &[]).unwrap();
+    let archive = open(&s3, retry_policy(30), &[]).unwrap();
     let object = write(&archive, full(1, 1), 8 * MIB).await.unwrap();
     assert_eq!(archive.list(CLUSTER, Folder::Full, 0).await.unwrap(), [object]);
     assert!(read(&archive, &object).await.unwrap() == content(8 * MIB));
@@ -86,18 +90,18 @@ async fn a_command_outlasts_a_busy_store_at_every_step_and_says_so() {
 #[tokio::test]
 async fn only_a_command_waits_and_only_for_a_time_and_for_what_may_pass() {
     let s3 = FakeS3::start(None);
-    let failure = async |patience| {
-        let listed = open(&s3, patience, &[]).unwrap().list(CLUSTER, Folder::Full, 0).await;
+    let failure = async |retry_policy| {
+        let listed = open(&s3, retry_policy, &[]).unwrap().list(CLUSTER, Folder::Full, 0).await;
         (listed.unwrap_err().to_string(), !TOLD.take().is_empty())
     };
     let expected = |cause, is_told| (format!("cannot list s3://bucket/vault: {cause}"), is_told);
     s3.follow(|_| Some(Quirk::Refuses(503, "SlowDown")));
-    assert_eq!(failure(patience(2)).await, expected("gave up after 2s: SlowDown: no", true));
+    assert_eq!(failure(retry_policy(2)).await, expected("gave up after 2s: SlowDown: no", true));
     assert_eq!(failure(None).await, expected("SlowDown: no", false));
     s3.follow(|_| Some(Quirk::Refuses(403, "AccessDenied")));
-    assert_eq!(failure(patience(30)).await, expected("AccessDenied: no", false));
+    assert_eq!(failure(retry_policy(30)).await, expected("AccessDenied: no", false));
     s3.follow(|_| Some(Quirk::HangsUp));
-    assert!(!failure(patience(30)).await.1, "it waits for a store that has never answered");
+    assert!(!failure(retry_policy(30)).await.1, "it waits for a store that has never answered");
 }
 
 #[tokio::test]
@@ -117,7 +121,7 @@ async fn a_download_goes_on_after_each_break_as_long_as_it_gets_the_same_object(
 #[tokio::test]
 async fn a_truncated_listing_is_continued_or_refused() {
     let s3 = FakeS3::start(None);
-    let archive = open(&s3, patience(30), &[]).unwrap();
+    let archive = open(&s3, retry_policy(30), &[]).unwrap();
     for revision in 0..=PAGE as u64 {
         write(&archive, full(revision + 1, 1), 1).await.unwrap();
     }

@@ -4,7 +4,7 @@
 //! Invariant: no page of a listing passes for the last one if the store says that more follow.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use base64::prelude::{Engine, BASE64_STANDARD};
@@ -18,10 +18,10 @@ use object_store::client::{
 use object_store::ClientOptions;
 use parking_lot::Mutex;
 use reqwest::Method;
+use vaultdb_kv::Backoff;
 
 use super::authorities::Authorities;
 use super::cause::{cause, element, summary};
-use super::patience::{Patience, Wait};
 
 /// Of any answer but an object. A page of a listing with the longest names has 2 MB.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
@@ -29,12 +29,18 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 const BUSY_STATUSES: [u16; 6] = [408, 429, 500, 502, 503, 504];
 /// These may also come with the status 200 or 400.
 const BUSY_CODES: [&str; 3] = ["SlowDown", "InternalError", "RequestTimeout"];
+/// A request is signed once, and S3 accepts a signature for 15 minutes.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(600);
+/// In [`RETRY_TIME_MAX`], that gives pauses from 100 ms to 10 s, and a notice every 30 s.
+const FIRST_PAUSE_SHARE: u32 = 6_000;
+const LONGEST_PAUSE_SHARE: u32 = 60;
+const NOTICE_SHARE: u32 = 20;
 
 #[derive(Debug)]
 pub(super) struct Connector {
     /// `None`: those of the system.
     pub authorities: Option<Authorities>,
-    pub patience: Option<Patience>,
+    pub retry_policy: Option<RetryPolicy>,
 }
 
 impl HttpConnector for Connector {
@@ -48,14 +54,14 @@ impl HttpConnector for Connector {
             None => ReqwestConnector::default().connect(options)?,
         };
         let (has_answered, told_at) = Default::default();
-        Ok(HttpClient::new(Transport { client, patience: self.patience, has_answered, told_at }))
+        Ok(HttpClient::new(Transport { client, retry_policy: self.retry_policy, has_answered, told_at }))
     }
 }
 
 #[derive(Debug)]
 struct Transport {
     client: HttpClient,
-    patience: Option<Patience>,
+    retry_policy: Option<RetryPolicy>,
     /// Until then, a connection that fails points to a wrong address or certificate, which no wait mends.
     has_answered: AtomicBool,
     told_at: Mutex<Option<Instant>>,
@@ -76,8 +82,8 @@ impl HttpService for Transport {
 impl Transport {
     /// All requests of an archive can be repeated: objects never change.
     async fn send_patiently(&self, request: &HttpRequest) -> Result<(HttpResponse, String), HttpError> {
-        let Some(patience) = self.patience else { return self.send(request).await };
-        let mut wait = Wait::begin(patience, &self.told_at);
+        let Some(retry_policy) = self.retry_policy else { return self.send(request).await };
+        let mut wait = Wait::begin(retry_policy, &self.told_at);
         loop {
             let cause = match self.send(request).await {
                 Ok((response, text)) if is_busy(&response, &text) => {
@@ -153,6 +159,64 @@ fn check_listing(text: &str) -> Result<(), String> {
 /// Of the kind after which object_store does not repeat the request.
 fn final_error(cause: String) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Unknown, cause.into())
+}
+
+/// How a command waits for object storage that is busy or unreachable.
+///
+/// Nodes have none: they report the problem at once, and begin again by themselves.
+#[derive(Debug, Clone, Copy)]
+pub struct RetryPolicy {
+    /// For each request.
+    pub time_max: Duration,
+    /// Shows a line to the user.
+    pub tell: fn(&str),
+}
+
+impl RetryPolicy {
+    pub fn telling(tell: fn(&str)) -> Self {
+        Self { time_max: RETRY_TIME_MAX, tell }
+    }
+}
+
+/// The wait of one request.
+struct Wait<'t> {
+    retry_policy: RetryPolicy,
+    began: Instant,
+    backoff: Backoff,
+    /// Shared, so that many requests at once give one notice.
+    told_at: &'t Mutex<Option<Instant>>,
+}
+
+impl<'t> Wait<'t> {
+    fn begin(retry_policy: RetryPolicy, told_at: &'t Mutex<Option<Instant>>) -> Self {
+        let backoff = Backoff::new(
+            retry_policy.time_max / FIRST_PAUSE_SHARE,
+            retry_policy.time_max / LONGEST_PAUSE_SHARE,
+        );
+        Self { retry_policy, began: Instant::now(), backoff, told_at }
+    }
+
+    /// Returns when the request is to be repeated. The error has the cause, if the time is over.
+    async fn pause(&mut self, cause: &str) -> Result<(), String> {
+        let RetryPolicy { time_max, tell } = self.retry_policy;
+        let Some(left) = time_max.checked_sub(self.began.elapsed()) else {
+            return Err(format!("gave up after {}s: {cause}", time_max.as_secs()));
+        };
+        if self.is_notice_due() {
+            tell(&format!("waiting for object storage: {cause} (retrying for up to {}s)", left.as_secs()));
+        }
+        tokio::time::sleep(self.backoff.next_pause()).await;
+        Ok(())
+    }
+
+    fn is_notice_due(&self) -> bool {
+        let mut told_at = self.told_at.lock();
+        let is_due = told_at.is_none_or(|at| at.elapsed() >= self.retry_policy.time_max / NOTICE_SHARE);
+        if is_due {
+            *told_at = Some(Instant::now());
+        }
+        is_due
+    }
 }
 
 #[cfg(test)]

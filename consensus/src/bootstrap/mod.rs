@@ -2,7 +2,7 @@
 //!
 //! 1. `directory` finds what the node has, and `discovery` what its peers have. These are the `facts`.
 //! 2. `decision` chooses the next step from them. `wait_reason` explains why a node waits or refuses.
-//! 3. `obtain_identity` takes the steps, with `formation`, `join_cluster` and `stage`, until the node is a member.
+//! 3. `obtain_identity` takes the steps, with `formation` and `stage`, until the node is a member.
 //! 4. `boot` starts consensus. `give_way` repeats the decision in a cluster that may have been founded by mistake.
 //!
 //! If the data are damaged, `heal` repairs what it can, and the decision is made again with what is still needed. `donors` finds a
@@ -22,7 +22,6 @@ mod formation;
 mod give_way;
 mod heal;
 mod holder;
-mod join_cluster;
 mod obtain_identity;
 mod options;
 mod stage;

@@ -11,26 +11,29 @@ use futures::future::BoxFuture;
 use log::Level;
 use tokio::task::{spawn_blocking, JoinHandle};
 use tokio::time::{sleep, timeout};
+use vaultdb_client::{ErrorKind, JoinRequest};
+use vaultdb_kv::NodeId;
 
 use super::decision::{decide, Proposal, Step};
 use super::directory::{damaged, examine, finish_join, record_force, Found};
-use super::discovery::Discovery;
+use super::discovery::{ask, Discovery};
 use super::error::BootError;
 use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, Peer};
 use super::formation::ClusterBootstrap;
 use super::heal::{fetch_snapshot, settle, Need};
 use super::holder::{Holder, HOLDER_ID};
-use super::join_cluster::Join;
-use super::options::BootOptions;
+use super::options::{BootOptions, STATUS_TIMEOUT};
 use super::stage;
 use super::wait_reason::{Notice, WaitReason};
-use crate::identity::Identity;
+use crate::identity::{Identity, Newcomer};
 use crate::offline::Survivor;
+use crate::options::NodeMode;
 use crate::other_clusters::OtherClusters;
 use crate::repair::quarantine::{self, Reason, QUARANTINED};
-use crate::transport::hello::JoinRefusal;
+use crate::transport::hello::{FormAnswer, FormCall, JoinRefusal, PeerJoin};
+use crate::transport::link::Link;
 use crate::transport::Accept;
-use crate::{StartError, Stores};
+use crate::{api, StartError, Stores};
 
 /// The pause between two rounds over all peers is this part of the time for which nothing has changed. So a node follows a founder
 /// closely, and still asks seldom in a long wait. A peer that starts ends the pause.
@@ -46,6 +49,8 @@ const FETCH_ROUNDS_MAX: usize = 10;
 const FETCH_PAUSE: Duration = Duration::from_millis(500);
 /// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The member may have to wait for an election.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Origin {
     pub identity: Identity,
@@ -410,6 +415,86 @@ impl<'a> Start<'a> {
         match self.opening.take() {
             Some(opening) => Ok(Some(opening.await??)),
             None => Ok(None),
+        }
+    }
+}
+
+/// Asks a member to admit this node.
+struct Join<'a> {
+    options: &'a BootOptions,
+    me: &'a Newcomer,
+    cluster_id: &'a str,
+    member: &'a str,
+}
+
+impl Join<'_> {
+    /// Returns the id of this node. A member with an HTTP port admits nodes only there.
+    async fn ask(&self, link: &Link) -> Result<NodeId, JoinRefusal> {
+        match self.options.node.mode {
+            NodeMode::Native => self.over_http().await,
+            NodeMode::Etcd => self.over_raft(link).await,
+        }
+    }
+
+    async fn over_http(&self) -> Result<NodeId, JoinRefusal> {
+        let Newcomer { name, instance, addr, versions, .. } = self.me.clone();
+        let client = self.options.client(JOIN_TIMEOUT, None);
+        let status = client.with_timeout(STATUS_TIMEOUT).status(self.member).await;
+        let cluster = status.map_err(|error| JoinRefusal::Temporary(error.kind.to_string()))?.cluster;
+        self.check_cluster(&cluster.id)?;
+        let version = cluster.version;
+        if !versions.support(version) {
+            return Err(JoinRefusal::Permanent(format!(
+                "the cluster has version {version}, but this release supports versions {versions}: start a release that \
+                 supports version {version}"
+            )));
+        }
+        let learner = self.options.learner;
+        let request = JoinRequest {
+            name,
+            addr: addr.raft,
+            http_addr: addr.http,
+            instance: Some(instance),
+            learner,
+            versions,
+        };
+        let joined = client.join(self.member, &request).await.map_err(|error| match error.kind {
+            ErrorKind::Status { status: 409, message, .. } => JoinRefusal::Conflict(message),
+            other => JoinRefusal::Temporary(other.to_string()),
+        })?;
+        // Another node may listen there by now.
+        self.check_cluster(&joined.cluster_id).map(|()| joined.id)
+    }
+
+    async fn over_raft(&self, link: &Link) -> Result<NodeId, JoinRefusal> {
+        let Newcomer { name, instance, addr, versions, .. } = self.me.clone();
+        // The cluster knows whether the member was added as a learner.
+        let request = api::JoinRequest {
+            name,
+            addr,
+            instance: Some(instance),
+            stays_learner: false,
+            versions: Some(versions),
+        };
+        let join = PeerJoin { request, cluster_id: Some(self.cluster_id.to_owned()), is_founder: false };
+        match ask(JOIN_TIMEOUT, link, self.member, FormCall::Join(join))
+            .await
+            .map_err(JoinRefusal::Temporary)?
+        {
+            FormAnswer::Joined(reply) => Ok(reply.id),
+            FormAnswer::NotJoined(refusal) => Err(refusal),
+            _ => Err(JoinRefusal::Temporary("it belongs to no cluster yet".into())),
+        }
+    }
+
+    fn check_cluster(&self, found: &str) -> Result<(), JoinRefusal> {
+        match found {
+            _ if found == self.cluster_id => Ok(()),
+            "" => Err(JoinRefusal::Temporary("it is starting".into())),
+            _ => Err(JoinRefusal::Temporary(format!(
+                "it belongs to cluster \"{found}\", not to \"{}\"",
+                self.cluster_id
+            ))),
         }
     }
 }

@@ -12,7 +12,7 @@ use vaultdb_kv::{AdminError, ApplyResult, Command, MemberAddr, NodeId, Revision}
 use super::standing::StandingWatch;
 use crate::api::ProposeError;
 use crate::context::Context;
-use crate::identity::Founder;
+use crate::identity::InitialVoter;
 use crate::leader_call::NotDone;
 use crate::log_entry::SharedCommand;
 use crate::options::Autopilot;
@@ -32,7 +32,7 @@ pub struct MembershipChanges {
     pub proposer: Arc<Proposer>,
     pub read_index: Arc<ReadIndex>,
     /// The nodes that formed the cluster together; empty if one node created it or this node joined it.
-    pub founders: Vec<Founder>,
+    pub founders: Vec<InitialVoter>,
     pub standing: Arc<StandingWatch>,
 }
 
@@ -84,7 +84,7 @@ impl MembershipChanges {
         }
         // For a node that joined, this changes nothing: it was registered after the founders.
         let founders = self.context.me.founders_or_self(&self.founders);
-        for Founder { id, name, instance, addr } in founders {
+        for InitialVoter { id, name, instance, addr } in founders {
             let registered = self.context.store.registered(&name);
             // A later id belongs to a node that replaced the founder.
             if registered.is_some_and(|(known, _, _)| known > id || !self.founders.is_empty()) {

@@ -29,7 +29,7 @@ const FIRST_CALL_MAX: Duration = Duration::from_secs(1);
 
 /// How this node's cluster relates to others.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Standing {
+pub struct SplitBrainStatus {
     pub cluster_id: String,
     /// The cluster from which it was restored or recovered. Only the node on which that was done knows.
     pub replaces: Option<String>,
@@ -43,7 +43,7 @@ pub struct Standing {
     pub mode: NodeMode,
 }
 
-impl Standing {
+impl SplitBrainStatus {
     /// What the operator of a second cluster can do.
     pub fn ways_out(&self) -> String {
         let save = match self.mode {
@@ -72,7 +72,7 @@ pub struct StandingWatch {
     pub starts_over: Notify,
     remembered: RwLock<OtherClusters>,
     saving: Mutex<()>,
-    current: RwLock<Arc<Standing>>,
+    current: RwLock<Arc<SplitBrainStatus>>,
 }
 
 impl StandingWatch {
@@ -93,7 +93,7 @@ impl StandingWatch {
         watch
     }
 
-    pub fn current(&self) -> Arc<Standing> {
+    pub fn current(&self) -> Arc<SplitBrainStatus> {
         self.current.read().clone()
     }
 
@@ -158,7 +158,7 @@ impl StandingWatch {
         let callers = self.calls.lasting(Instant::now());
         let first = self.find_first(&callers);
         let remembered = self.remembered.read();
-        *self.current.write() = Arc::new(Standing {
+        *self.current.write() = Arc::new(SplitBrainStatus {
             cluster_id: self.context.me.cluster_id.clone(),
             replaces: remembered.replaces.clone(),
             is_second: first.is_some(),

@@ -169,9 +169,6 @@ impl Inspection {
     }
 
     /// The state from which the log leads furthest. A forced recovery begins with it. `None` if there is none.
-    ///
-    /// # Errors
-    /// As [`inspect`].
     pub fn recovery(&self, data_dir: &Path) -> Result<Option<Recovery>, OfflineError> {
         let state = self.verified_state.clone();
         let is_whole = self.log.damage.is_none() && self.has_current_state();

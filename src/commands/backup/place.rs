@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use vaultdb_archive::read::{RestoreError, Source};
-use vaultdb_archive::{Access, Identities, Location, Patience};
+use vaultdb_archive::{Access, Identities, Location, RetryPolicy};
 use vaultdb_etcd_data::is_data_directory;
 
 use crate::commands::output::remark;
@@ -58,7 +58,7 @@ impl Place {
 
 /// A command waits for a store that is busy, and says so.
 pub fn archive_access(creates: bool, machine_credentials: bool) -> Access {
-    Access { creates, machine_credentials, patience: Some(Patience::telling(remark)) }
+    Access { creates, machine_credentials, retry_policy: Some(RetryPolicy::telling(remark)) }
 }
 
 /// Begins `read` again without an object that is damaged, as long as others lead to the same moment.

@@ -3,7 +3,6 @@
 //! Entries are applied by one thread at a time; everything else may be called from any thread.
 
 mod apply;
-mod authorization;
 mod backend;
 mod conversion;
 mod findings;

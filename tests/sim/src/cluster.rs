@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use vaultdb_consensus::api::{ClusterStatus, JoinRequest, MemberOrder};
-use vaultdb_consensus::identity::{Founder, Member};
+use vaultdb_consensus::identity::{InitialVoter, Member};
 use vaultdb_consensus::Consensus;
 use vaultdb_kv::{failpoint, MemberAddr, MemberRole, NodeId};
 use vaultdb_storage::{Checkpoint, LogId};
@@ -63,15 +63,15 @@ impl Cluster {
         let invariants = Arc::new(Invariants::default());
         let commits = Arc::new(Commits::default());
         let (exits, exited) = mpsc::unbounded_channel();
-        let founders: Vec<Founder> = (1..)
+        let founders: Vec<InitialVoter> = (1..)
             .zip(1..=count)
             .map(|(id, place)| {
                 let name = format!("n{place}");
-                Founder { id, instance: format!("{name}-0"), addr: addr(&name), name }
+                InitialVoter { id, instance: format!("{name}-0"), addr: addr(&name), name }
             })
             .collect();
-        let node = |founder: &Founder| {
-            let Founder { id, name, instance, addr } = founder.clone();
+        let node = |founder: &InitialVoter| {
+            let InitialVoter { id, name, instance, addr } = founder.clone();
             let member = Member { cluster_id: CLUSTER_ID.into(), id, name, instance, addr };
             let drift_ppm = random.between(0, 2 * scenario.drift_ppm) as i64 - scenario.drift_ppm as i64;
             let fsync = Duration::from_micros(random.between(scenario.fsync_us[0], scenario.fsync_us[1]));

@@ -10,7 +10,7 @@ use futures::future::LocalBoxFuture;
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot, watch};
 use vaultdb_actors::WorkerHandle;
-use vaultdb_consensus::identity::{Founder, Member};
+use vaultdb_consensus::identity::{InitialVoter, Member};
 use vaultdb_consensus::{
     Autopilot, Consensus, ConsensusConfig, HistoryOptions, LogPayload, NodeOptions, RaftOptions,
     ScrubOptions, Site, StartError, Stores, Timing,
@@ -154,7 +154,7 @@ fn log_options(member: &Member) -> LogOptions {
 
 pub struct Node {
     pub member: Member,
-    pub founders: Vec<Founder>,
+    pub founders: Vec<InitialVoter>,
     pub drift_ppm: i64,
     wall_error_ms: i64,
     disk: SimDisk,
@@ -171,7 +171,7 @@ pub struct Node {
 
 impl Node {
     /// With an empty disk. `fsync`: its duration without faults.
-    pub fn new(member: Member, founders: Vec<Founder>, drift_ppm: i64, fsync: Duration) -> Self {
+    pub fn new(member: Member, founders: Vec<InitialVoter>, drift_ppm: i64, fsync: Duration) -> Self {
         let (disk, faults) = (SimDisk::default(), Arc::default());
         let (snapshot, process, is_new, is_lost) = (None, None, true, false);
         Self {
@@ -292,7 +292,7 @@ struct Start {
     process: ProcessId,
     founding: bool,
     member: Member,
-    founders: Vec<Founder>,
+    founders: Vec<InitialVoter>,
     disk: SimDisk,
     snapshot: Option<Snapshot>,
     faults: Arc<Faults>,

@@ -46,7 +46,7 @@ pub enum LockOutcome {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum QueueState {
     Outside,
     /// The outcome of its first claim is unknown.
     Unknown,
@@ -71,7 +71,7 @@ pub(super) struct Contender {
     value: Value,
     /// Of the first claim.
     attempt: IdempotencyKey,
-    place: Cell<Place>,
+    queue_state: Cell<QueueState>,
 }
 
 impl Contender {
@@ -79,7 +79,7 @@ impl Contender {
         Ok(Self {
             key: request.lock.key(request.lease.id())?,
             attempt: IdempotencyKey::new(format!("lock-{}", LeaseId::random()))?,
-            place: Cell::new(Place::Outside),
+            queue_state: Cell::new(QueueState::Outside),
             worker: worker.acting_for_node(),
             of_client: worker.clone(),
             request,
@@ -97,11 +97,11 @@ impl Contender {
                 error,
                 TxnError::Write(WriteError::Unknown { .. }) | TxnError::ResultsUnavailable { .. }
             ) {
-                self.place.set(Place::Unknown);
+                self.queue_state.set(QueueState::Unknown);
             }
         })?;
         let fence = done.last_found().items.pop().map_or(done.revision, |(_, found)| found.created);
-        self.place.set(Place::Queued(Claim {
+        self.queue_state.set(QueueState::Queued(Claim {
             fence,
             revision: done.revision,
             is_unused: done.answer.succeeded,
@@ -112,7 +112,7 @@ impl Contender {
     /// Watches only the contender before this one, so that a release wakes one request.
     pub async fn wait(&self, give_up: impl Future<Output = ()>) -> Result<LockOutcome, TxnError> {
         let mut give_up = pin!(give_up);
-        while let Place::Queued(claim @ Claim { fence, .. }) = self.place.get() {
+        while let QueueState::Queued(claim @ Claim { fence, .. }) = self.queue_state.get() {
             let before = Get {
                 descending: true,
                 created_in: 0..=fence - 1,
@@ -128,7 +128,7 @@ impl Contender {
                 }
                 return Ok(LockOutcome::Acquired { key: self.key.clone(), fence, revision: read.revision });
             };
-            self.place.set(Place::Queued(Claim { is_unused: true, ..claim }));
+            self.queue_state.set(QueueState::Queued(Claim { is_unused: true, ..claim }));
             tokio::select! {
                 () = &mut give_up => return Ok(LockOutcome::GaveUp),
                 deleted = self.deleted(before, read.revision) => deleted?,
@@ -142,7 +142,7 @@ impl Contender {
                 });
             }
         }
-        self.place.set(Place::Outside);
+        self.queue_state.set(QueueState::Outside);
         Ok(LockOutcome::Removed)
     }
 
@@ -155,7 +155,7 @@ impl Contender {
             with_before: false,
         };
         let done = self.transact_with(&self.of_client, self.while_queued(fence, vec![touch]), None).await?;
-        self.place.set(Place::Queued(Claim { fence, revision: done.revision, is_unused: false }));
+        self.queue_state.set(QueueState::Queued(Claim { fence, revision: done.revision, is_unused: false }));
         Ok(done.answer.succeeded)
     }
 
@@ -171,10 +171,12 @@ impl Contender {
     /// Deletes the key unless another request has claimed it. If the key holds the lock and another request may have used it, this
     /// one acquires the lock instead. Can be repeated after an error.
     pub async fn leave(&self) -> Result<Option<LockOutcome>, TxnError> {
-        if matches!(self.place.get(), Place::Unknown) {
+        if matches!(self.queue_state.get(), QueueState::Unknown) {
             self.settle_first_claim().await?;
         }
-        let Place::Queued(Claim { fence, revision, is_unused }) = self.place.get() else { return Ok(None) };
+        let QueueState::Queued(Claim { fence, revision, is_unused }) = self.queue_state.get() else {
+            return Ok(None);
+        };
         let mut delete = Txn::from(Operation::delete(self.own_key()));
         if !is_unused {
             let (keys, operand) =
@@ -189,7 +191,7 @@ impl Contender {
         };
         let compare = vec![self.own(Relation::Equal, claimed)];
         let done = self.transact(Txn { compare, ..Operation::Txn(delete).into() }).await?;
-        self.place.set(Place::Outside);
+        self.queue_state.set(QueueState::Outside);
         let holds =
             matches!(&done.answer.results[..], [(_, OpAnswer::Txn(nested))] if nested.results.is_empty());
         Ok(holds.then(|| LockOutcome::Acquired { key: self.key.clone(), fence, revision: done.revision }))
@@ -204,7 +206,7 @@ impl Contender {
             .await
         {
             Err(TxnError::IdempotencyKeyReused) => self.enqueue(&self.worker).await,
-            ruled_out => ruled_out.map(|_| self.place.set(Place::Outside)),
+            ruled_out => ruled_out.map(|_| self.queue_state.set(QueueState::Outside)),
         }
     }
 

@@ -13,7 +13,7 @@ use vaultdb_actors::{
     AgreementStatus, ClusterStatus, EntryFate, IntegrityStatus, JoinReply, JoinRequest, Leadership, LogId,
     Lookup, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState, Stages, StoreStats,
 };
-use vaultdb_consensus::{Consensus, Standing};
+use vaultdb_consensus::{Consensus, SplitBrainStatus};
 use vaultdb_kv::{
     version, AdminError, Consistency, Freshness, Key, LeaseId, LeaseTime, MemberRole, NodeId, Page,
     PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
@@ -272,7 +272,7 @@ impl Replica for FakeNode {
         self.status().version
     }
 
-    fn standing(&self) -> Arc<Standing> {
+    fn standing(&self) -> Arc<SplitBrainStatus> {
         Arc::default()
     }
 

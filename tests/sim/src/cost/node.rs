@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
 
-use vaultdb_consensus::identity::{Founder, Member};
+use vaultdb_consensus::identity::{InitialVoter, Member};
 use vaultdb_consensus::transport::{Tcp, TcpAccept};
 use vaultdb_consensus::{Consensus, ConsensusConfig, NodeOptions, Stores};
 use vaultdb_edge::{Edge, EdgeOptions, PortOptions};
@@ -30,10 +30,10 @@ pub fn etcd_address(node: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 2_379 + node).into()
 }
 
-fn founder(node: u16) -> Founder {
+fn founder(node: u16) -> InitialVoter {
     let addr =
         MemberAddr { raft: format!("127.0.0.1:{}", 12_000 + node), http: http_address(node).to_string() };
-    Founder {
+    InitialVoter {
         id: u64::from(node) + 1,
         name: format!("node{node}"),
         instance: format!("instance{node}"),
@@ -49,7 +49,7 @@ pub fn run(node: u16, directory: &Path) {
 }
 
 async fn serve(node: u16, directory: &Path) -> Result<(), Box<dyn Error>> {
-    let Founder { id, name, instance, addr } = founder(node);
+    let InitialVoter { id, name, instance, addr } = founder(node);
     let member = Member { cluster_id: "simulated".into(), id, name, instance, addr };
     let actors = Actors::start(&member, start_consensus(member.clone(), directory)?, 1);
     let (handle, edge) = (actors.system.handle(), Edge::start(&member.name, &EdgeOptions::default())?);
