@@ -47,6 +47,7 @@ tier_release_check() {
     step   new-seeds        90 with_etcdctl with_new_seeds cargo_test --tests
     step   planted-bugs     60 scripts/simulate.sh --bugs
     step   simulator        90 scripts/simulate.sh
+    step   fuzz             30 scripts/fuzz.sh 30
     step   api-fuzz         20 on_debug tests/api_fuzz/run.sh
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
     step   etcd-from-0.5.0  40 on_debug etcd_tests_with_0_5_0

@@ -1,6 +1,7 @@
 //! Stands in for `storage/src/error.rs`, which needs RocksDB.
 
-use std::io;
+use std::path::Path;
+use std::{fmt, io};
 
 #[derive(Debug)]
 pub enum StorageError {
@@ -19,7 +20,25 @@ impl From<StorageError> for io::Error {
     }
 }
 
+impl fmt::Display for StorageError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self:?}")
+    }
+}
+
 impl StorageError {
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, StorageError::Corrupt { .. })
+    }
+
+    pub(crate) fn cannot<'a>(action: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Self + Copy + 'a {
+        move |source| StorageError::Io { context: format!("cannot {action} {}", path.display()), source }
+    }
+
+    pub(crate) fn refused(reason: impl ToString) -> Self {
+        StorageError::Io { context: "refused".into(), source: io::Error::other(reason.to_string()) }
+    }
+
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let context = context.into();
         move |source| StorageError::Io { context, source }

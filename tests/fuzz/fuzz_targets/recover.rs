@@ -7,6 +7,10 @@
 
 #[path = "../../../storage/src/durable_fs.rs"]
 mod durable_fs;
+#[path = "../../../storage/src/disk_space.rs"]
+mod disk_space;
+#[path = "../../../storage/src/page_cache.rs"]
+mod page_cache;
 mod error;
 mod input;
 mod damaged_log;
@@ -25,7 +29,7 @@ use crate::types::LogId;
 use crate::wal::log_store::Payload;
 use crate::wal::options::LogOptions;
 use crate::wal::record::LogState;
-use crate::wal::recover::recover;
+use crate::wal::recover::{recover, Known};
 use crate::wal::sim_disk::{Image, SimDisk};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +53,7 @@ impl Payload for Blob {
 fn open(image: &Image) -> Option<(LogState, Vec<(LogId, Blob)>)> {
     let once = |disk: &SimDisk| {
         let options = LogOptions { segment_bytes: 4096, cache_bytes: usize::MAX, ..LogOptions::default() };
-        match recover::<Blob>(disk, &options) {
+        match recover::<Blob>(disk, &options, Known::default()) {
             Ok(found) => {
                 let mut entries = Vec::new();
                 found.tail.copy(0..u64::MAX, usize::MAX, &mut entries);
