@@ -2,8 +2,6 @@
 
 use std::fmt::Display;
 use std::io::Write;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 
 use vaultdb_client::{ErrorKind, RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
@@ -16,9 +14,6 @@ use crate::escape::escape_text;
 use crate::stderr_queue::QueuedStderr;
 
 pub const EXIT_NOT_FOUND: i32 = 3;
-
-/// The one command of this process clears it if it signs in with a password or a certificate. Advice about tokens would then mislead.
-pub static USES_TOKEN: AtomicBool = AtomicBool::new(true);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -89,7 +84,7 @@ impl From<WriteError> for Failure {
 /// What to change on the command line, as the end of a message.
 fn advice(error: &RequestError) -> &'static str {
     match error.failures.last().map(|failure| &failure.kind) {
-        Some(ErrorKind::Status { status: 401, .. }) if USES_TOKEN.load(Relaxed) => ". Give a valid token with --token-file, --token or VAULTDB_TOKEN",
+        Some(ErrorKind::Status { status: 401, .. }) => ". Give valid credentials with --token-file, --token, VAULTDB_TOKEN, --user or --client-cert",
         // The public error type of the client has only a text for a failed TLS handshake.
         Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use crate::commands::output::Output;
 use crate::commands::password::current_password;
 use crate::commands::programs::outage::RetryPolicy;
 use crate::commands::target::Target;
-use crate::failure::{Failure, USES_TOKEN};
+use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, locate, read_bytes, read_text};
 
 const ENDPOINTS_DEFAULT: &str = ":11000";
@@ -49,7 +48,6 @@ impl ClientArgs {
     pub fn credentials(self, env: &[(OsString, OsString)]) -> Result<Credentials, String> {
         let identity = self.identity(env)?;
         let token = self.token(env)?;
-        USES_TOKEN.store(token.is_some() || identity.is_none(), Relaxed);
         let from_variable = || Some(("variable VAULTDB_TLS_CA", path_variable(env, "VAULTDB_TLS_CA")?));
         // As for the node on the same machine: a plain one has no such file.
         let from_node = || {
@@ -228,7 +226,6 @@ impl ClusterArgs {
                  For a node in etcd mode without TLS, begin its address with http://",
             ));
         }
-        USES_TOKEN.store(false, Relaxed);
         current_password(user, self.password_file.as_deref())
     }
 }

@@ -80,7 +80,12 @@ fn commands_sign_in_with_a_password() {
     for (line, stdin, code, named) in [
         // The user wins over the admin's token.
         ("get other --user ada --password-file first", "", 1, "403 forbidden"),
-        ("get app/a --user ada --password-file -", "first", 1, "the password is wrong\n"),
+        (
+            "get app/a --user ada --password-file -",
+            "first",
+            1,
+            "the password is wrong. Give valid credentials",
+        ),
         ("get app/a --user ada", " first ", 2, "no terminal"),
         ("get app/a --user ada --token-file first", "", 2, "cannot be used with"),
     ] {
