@@ -41,7 +41,9 @@ fn mentions(text: &str) -> Vec<String> {
 fn source_paths(page: &str) -> Vec<String> {
     let quoted = prose(page).flat_map(|part| part.split('`').skip(1).step_by(2));
     let is_path = |text: &&str| text.chars().all(|c| c.is_alphanumeric() || "/-_.".contains(c));
-    let is_source = |text: &&str| [".rs", ".py", ".sh", ".js"].iter().any(|suffix| text.ends_with(suffix));
+    let is_source = |text: &&str| {
+        [".rs", ".py", ".sh", ".js"].iter().any(|suffix| text.ends_with(suffix) && text != suffix)
+    };
     quoted.filter(is_path).filter(is_source).map(str::to_owned).collect()
 }
 
@@ -71,6 +73,10 @@ fn all_links_resolve() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut broken = Vec::new();
     for file in files(root) {
+        // The frozen chart values of a release name the pages of that release.
+        if file.ends_with("chart-values.yaml") {
+            continue;
+        }
         let Ok(text) = fs::read_to_string(&file) else { continue };
         let mut targets = mentions(&text);
         targets.retain(|target| !resolves(&root.join("README.md"), target));

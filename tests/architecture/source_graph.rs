@@ -232,6 +232,19 @@ impl FileVisitor<'_> {
         &mut self.read.files[self.index]
     }
 
+    /// Finds the types that a macro declares.
+    fn define_types_in(&mut self, tokens: TokenStream) {
+        let mut follows_keyword = false;
+        for token in tokens {
+            match &token {
+                TokenTree::Ident(name) if follows_keyword => self.define(name),
+                TokenTree::Group(group) => self.define_types_in(group.stream()),
+                _ => {}
+            }
+            follows_keyword = matches!(&token, TokenTree::Ident(word) if word == "struct" || word == "enum");
+        }
+    }
+
     fn define(&mut self, name: &syn::Ident) {
         self.read.defined.insert((self.module.clone(), name.to_string()));
     }
@@ -323,7 +336,10 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
                 self.define(&item.sig.ident);
                 self.record_function(&item.sig.ident, item.span());
             }
-            syn::Item::Macro(item) => item.ident.iter().for_each(|name| self.define(name)),
+            syn::Item::Macro(item) => {
+                item.ident.iter().for_each(|name| self.define(name));
+                self.define_types_in(item.mac.tokens.clone());
+            }
             _ => {}
         }
         visit::visit_item(self, item);
