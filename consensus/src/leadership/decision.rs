@@ -140,7 +140,7 @@ fn remedied_fault(facts: &Facts, voter: &Voter) -> Option<Reason> {
             return Some(Reason::LogStalled);
         }
     }
-    let Health { alarms, applied } = voter.health?;
+    let Health { alarms, applied } = voter.health.filter(|health| !health.alarms.is_corrupt)?;
     // A voter that has applied less may be busy with the same slow entry.
     if facts.apply_stalled_at.is_some_and(|index| applied >= index) {
         return Some(Reason::ApplyStalled);

@@ -29,6 +29,9 @@ const HEALTH_CHECKS: u64 = 4;
 const LOG_TIMEOUTS_MAX: u32 = 2;
 /// Applying has stalled after this many checks without progress.
 const APPLY_CHECKS_MAX: u32 = 12;
+/// A full disk counts once a voter has had space for this many checks. Disks often fill together, and each node measures its own
+/// only once a second.
+const FULL_CHECKS_MAX: u32 = 6;
 /// Committing has stalled after this many checks without progress.
 const COMMIT_CHECKS_MAX: u32 = 4;
 /// The same once a probe has found no fault. The link may be full, and then each probe pushes heartbeats off it.
@@ -78,6 +81,8 @@ struct Monitor {
     current: Sample,
     checks_without_commit: u32,
     checks_without_apply: u32,
+    /// Checks in a row at which this disk was full, and that of a voter was not.
+    checks_without_space: u32,
     /// The commit index at the first check without progress in applying.
     apply_awaits: u64,
     have_large_messages_passed: bool,
@@ -143,6 +148,9 @@ impl Monitor {
         if self.checks_without_apply == 1 {
             self.apply_awaits = now.committed.index;
         }
+        let has_space = |id: &NodeId| context.peers.health(*id).is_some_and(|health| !health.alarms.is_full);
+        let lacks_space = context.health().alarms.is_full && now.calls.keys().any(has_space);
+        self.checks_without_space = count(self.checks_without_space, lacks_space);
     }
 
     fn facts(&self, context: &Context, finding: Option<Transfer>) -> Facts {
@@ -150,8 +158,6 @@ impl Monitor {
         let standstill = context.log_progress.standstill();
         let commit_checks_max =
             if self.have_large_messages_passed { COMMIT_CHECKS_AFTER_PASS_MAX } else { COMMIT_CHECKS_MAX };
-        // At the first check, there is no previous sample with which to compare a voter.
-        let is_full = self.checks > 1 && context.health().alarms.is_full;
         Facts {
             voters,
             committed,
@@ -159,7 +165,7 @@ impl Monitor {
             log_stalled_for: (standstill > context.timing.vote_pause() * LOG_TIMEOUTS_MAX)
                 .then_some(standstill),
             apply_stalled_at: (self.checks_without_apply >= APPLY_CHECKS_MAX).then_some(self.apply_awaits),
-            disk_full_at: is_full.then_some(self.previous.applied),
+            disk_full_at: (self.checks_without_space >= FULL_CHECKS_MAX).then_some(self.previous.applied),
             is_commit_stalled: self.checks_without_commit >= commit_checks_max
                 && !failpoint::is_on("stalled-leader-stays"),
             has_silent_follower: self
@@ -168,7 +174,7 @@ impl Monitor {
                 .iter()
                 .any(|(id, calls)| self.previous.calls.get(id) == Some(calls)),
             is_outranked: self.is_outranked(context),
-            is_health_due: self.checks % HEALTH_CHECKS == 1,
+            is_health_due: self.checks % HEALTH_CHECKS == 1 || self.checks_without_space > 0,
             finding,
         }
     }

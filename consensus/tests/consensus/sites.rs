@@ -74,6 +74,31 @@ async fn leadership_does_not_return_to_a_full_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disks_that_fill_together_cause_no_election() {
+    let timing = Timing {
+        heartbeat_interval_ms: 50,
+        election_timeout_ms_min: 10_000,
+        election_timeout_ms_max: 15_000,
+    };
+    let cluster = Cluster::start_with(3, Plan { timing, ..Plan::default() }).await;
+    let leader = &cluster.nodes[cluster.leader().await];
+    cluster.put_among(&[0, 1, 2], "k", "v").await;
+    eventually("all have applied the log", || {
+        cluster.nodes.iter().all(|node| node.status().applied == leader.status().last_log).then_some(())
+    })
+    .await;
+    // The leader now remembers that the others have space.
+    leader.alarms_of_peers().await;
+    let mut leadership = leader.subscribe_leadership();
+    for disk in cluster.disk_budgets.values() {
+        let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: true };
+        disk.record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    }
+    assert!(tokio::time::timeout(Duration::from_secs(3), leadership.changed()).await.is_err());
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sites_are_known_of_members_that_are_down() {
     let mut cluster = start(Plan { on_disk: true, ..Plan::default() }).await;
     let sites = |count| Vec::from_iter((0..count).map(|node| Some(site(&format!("node{node}")))));
