@@ -11,20 +11,23 @@ use crate::transport::tcp::{needs_name_server, split_address};
 /// All that this node knows of where the members are, itself included.
 pub fn own_gossip(context: &Context) -> Gossip {
     let Context { me, peers, site, .. } = context;
+    let membership = context.membership();
     let mut addresses = peers.claims();
-    addresses.retain(|claim| !context.was_removed(claim.id));
+    addresses.retain(|claim| membership.get_node(&claim.id).is_some());
     addresses.push(Claim { id: me.id, addr: me.addr.clone(), since_ms: site.since_ms });
-    let ips = context.membership().nodes().filter_map(|(id, _)| Some((*id, peers.ip(*id)?))).collect();
+    let ips = membership.nodes().filter_map(|(id, _)| Some((*id, peers.ip(*id)?))).collect();
     Gossip { addresses, sites: context.sites(), ips }
 }
 
 pub fn learn(context: &Context, from: NodeId, gossip: Gossip) {
     let Context { me, peers, .. } = context;
-    // An unknown node may be a new member, and even lead. So its address counts, but its site does not matter yet.
-    for claim in gossip.addresses.into_iter().filter(|claim| claim.id != me.id) {
+    let membership = context.membership();
+    // A node that is not in this membership may have been removed. Only without a leader is it worth a try: it may be new, and even lead.
+    let is_wanted =
+        |id| id == from || membership.get_node(&id).is_some() || !context.leaderless.borrow().is_zero();
+    for claim in gossip.addresses.into_iter().filter(|claim| claim.id != me.id && is_wanted(claim.id)) {
         peers.add_claim(claim, Some(from));
     }
-    let membership = context.membership();
     for claim in gossip.sites.into_iter().filter(|claim| membership.get_node(&claim.id).is_some()) {
         peers.add_site(claim, Some(from));
     }

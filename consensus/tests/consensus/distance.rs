@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use vaultdb_consensus::api::Claim;
 use vaultdb_consensus::transport::Request;
 use vaultdb_consensus::Timing;
 use vaultdb_kit::clusters::every_request::fields;
@@ -83,5 +84,18 @@ async fn a_follower_says_where_its_log_ends() {
     let answer = peer.ask(leader.node_id, 1, append).await.unwrap();
     let hint: Vec<LogId> = postcard::from_bytes(answer.strip_prefix(&HINTED_CONFLICT).unwrap()).unwrap();
     assert!((written..missing).contains(hint.last().unwrap()), "{hint:?}");
+    cluster.stop().await;
+}
+
+/// Release 0.6.0 passes on the addresses of removed members for ever.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_addresses_of_members_are_passed_on() {
+    let cluster = Cluster::start_with(2, Plan { timing: PATIENT, ..Plan::default() }).await;
+    let peer = RoughPeer { cluster: &cluster, dialler: cluster.pipes.dialler("rough:1") };
+    let removed = Claim { id: 9, addr: vaultdb_kit::clusters::addr("removed"), since_ms: 1 };
+    let response =
+        peer.ask(cluster.nodes[0].status().node.id, 1, Request::Announce(vec![removed])).await.unwrap();
+    let claims: Vec<Claim> = postcard::from_bytes(&response[1..]).unwrap();
+    assert!(!claims.is_empty() && claims.iter().all(|claim| claim.id != 9), "{claims:?}");
     cluster.stop().await;
 }
