@@ -90,7 +90,7 @@ class Remedies:
         cluster.add_empty(node, cluster.wait("there is a leader", cluster.leader))
 
     def return_withdrawn_nodes(self, leader: Node) -> None:
-        """Follows "A node has bootstrapped a second cluster" in docs/operate/troubleshooting.md, once all nodes of that cluster advise it."""
+        """Follows "A node has bootstrapped a second cluster" in docs/operate/troubleshooting.md, once all its nodes advise it."""
         cluster = self.cluster
         younger = {name: view.cluster_id for name, view in cluster.views.items() if view.cluster_id != cluster.id}
         nodes = [cluster.nodes[name] for name in younger]

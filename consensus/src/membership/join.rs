@@ -131,7 +131,8 @@ fn name_conflict(context: &Context, membership: &Membership, request: &JoinReque
         .find(|(id, node)| node.name == request.name && !same(**id, node) && reachable(**id))
         .map(|(_, node)| {
             format!(
-                "the name \"{}\" is in use by a running member at {}: choose another one with -id",
+                "the name \"{}\" is in use by a running member at {}. This node can replace it once it is down. To run both, \
+                 choose another name with -id",
                 node.name, node.addr.raft
             )
         })

@@ -35,7 +35,7 @@ pub struct DiffArgs {
 
 #[derive(Debug, Args)]
 pub struct CompactArgs {
-    /// The oldest revision that stays readable
+    /// The number of the oldest revision that stays readable; `vaultdb status` shows the current one
     revision: Revision,
     #[command(flatten)]
     pub cluster: ClusterArgs,

@@ -191,7 +191,7 @@ impl UndoArgs {
         saved: &SortedKeys,
     ) -> Result<(), Failure> {
         let Some(first_page) = Paged(saved.items()?).next_page().await? else {
-            remark(&format!("the source has no such key at revision {}", saved.revision));
+            remark(&format!("the source has no such key at revision {}: use an older backup, or with an archive an earlier --to", saved.revision));
             return Ok(());
         };
         if self.key.is_none() {

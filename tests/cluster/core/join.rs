@@ -160,7 +160,7 @@ fn impostor_stays_outside() {
     impostor.start(Some(&cluster.join_flag(0)));
     assert_eq!(impostor.reap(RESTART_LIMIT).code, Some(1), "{}", impostor.log_tail());
     assert!(
-        impostor.log_text().trim_end().ends_with("choose another one with -id"),
+        impostor.log_text().trim_end().ends_with("choose another name with -id"),
         "{}",
         impostor.log_tail()
     );
