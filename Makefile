@@ -90,14 +90,14 @@ fuzz: install-deps ## Fuzz the readers of the Raft log, etcd's files and HTTP/2 
 	@scripts/fuzz.sh $(FUZZ_SECONDS)
 
 .PHONY: screenshots
-screenshots: install-deps ## Create the screenshots in docs/images from a real cluster, 4 minutes
+screenshots: build ## Create the screenshots in docs/images from a cluster of the release build, 4 minutes
 	@scripts/install-deps.sh --test-more
-	@scripts/screenshots.sh
+	@SCREENSHOT_BINARY="$(abspath $(RELEASE_BINARY))" scripts/screenshots.sh
 
 .PHONY: demo-svg
-demo-svg: $(if $(VAULTDB_BINARY),,build-dev) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
+demo-svg: $(if $(VAULTDB_BINARY),,build) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
 	@scripts/install-deps.sh --containers
-	@scripts/demo-svg.sh $(ARGS)
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(RELEASE_BINARY))" scripts/demo-svg.sh $(ARGS)
 
 .PHONY: dist
 dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and two container images in dist/ (VAULTDB_BINARY=...)

@@ -261,7 +261,8 @@ fn screenshots() {
         assert!(png.len() < 200_000, "{name}: {} bytes", png.len());
         std::fs::write(images.join(name), png).unwrap();
     };
-    let mut cluster = Cluster::start(NODES);
+    let binary = std::env::var_os("SCREENSHOT_BINARY").map(Into::into);
+    let mut cluster = Cluster::start_plan(&Plan { binary, ..Plan::nodes(NODES) });
     store_examples(&cluster);
     // The clients stop when this is dropped, also after a panic.
     let running = Arc::new(());
