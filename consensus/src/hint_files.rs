@@ -60,10 +60,14 @@ impl HintFiles {
     /// Writes each file after a change. This needs a task of its own, because the disk may hang.
     pub async fn keep(mut self, context: Arc<Context>) {
         let mut roles = context.roles_changed.subscribe();
+        let mut saved_membership = None;
         loop {
+            let membership = *context.membership().log_id();
             // A node that has just joined knows no members yet.
-            if context.membership().nodes().next().is_some() {
-                self.members.save(Members::current(&context)).await;
+            if membership.is_some() {
+                if saved_membership != membership && self.members.save(Members::current(&context)).await {
+                    saved_membership = membership;
+                }
                 self.addresses.save(Addresses::current(&context)).await;
                 self.sites.save(Sites::current(&context)).await;
             }
@@ -78,7 +82,7 @@ impl HintFiles {
 struct HintFile<T> {
     data_dir: PathBuf,
     file: &'static VersionedFile,
-    /// What need not be written again. `None` if the file is damaged.
+    /// What need not be written again. `None` if the file is damaged, or a write has failed.
     saved: Option<T>,
 }
 
@@ -89,21 +93,21 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> HintFile<T> {
         Self { data_dir: data_dir.to_owned(), file, saved }
     }
 
-    async fn save(&mut self, contents: T) {
+    /// Returns whether the file has the contents now.
+    async fn save(&mut self, contents: T) -> bool {
         if self.saved.as_ref() == Some(&contents) {
-            return;
+            return true;
         }
         let (data_dir, file) = (self.data_dir.clone(), self.file);
         let write = move || file.save(&data_dir, &contents).map(|()| contents);
-        match tokio::task::spawn_blocking(write).await {
-            Ok(Ok(contents)) => self.saved = Some(contents),
-            Ok(Err(e)) => {
-                log::warn!("cannot write {}: {e}", file.name);
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-            // The runtime is shutting down.
-            Err(_) => {}
+        // The task fails only if the runtime is shutting down.
+        let Ok(written) = tokio::task::spawn_blocking(write).await else { return false };
+        if let Err(e) = &written {
+            log::warn!("cannot write {}: {e}", file.name);
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
+        self.saved = written.ok();
+        self.saved.is_some()
     }
 }
 
