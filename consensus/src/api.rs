@@ -244,7 +244,7 @@ pub struct MemberStatus {
     pub role: MemberRole,
     /// Whether the node was in contact with it within the last two seconds.
     pub reachable: bool,
-    /// Known only to the leader.
+    /// Known only to the leader. It is the whole log until the member has confirmed an entry to this leader.
     pub lag_entries: Option<u64>,
     /// Milliseconds since the last contact; `None` if there was none.
     pub last_contact_ms: Option<u64>,

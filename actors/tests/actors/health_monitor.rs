@@ -183,6 +183,16 @@ async fn lagging_and_silent_peers_are_reported() {
     wait_for_recovery(&node, "cluster").await;
 }
 
+#[actix::test]
+async fn an_unreachable_peer_is_not_reported_as_lagging() {
+    let node = TestNode::start(options()).await;
+    node.fake.set(|fake| fake.peer_lag_entries = 10_001);
+    wait_for(&node, "cluster", Health::Degraded, "more than 10000 log entries behind: node1").await;
+    node.fake.set(|fake| fake.peer_unreachable = true);
+    wait_for(&node, "cluster", Health::Degraded, "unreachable: node1").await;
+    assert_eq!(node.health("cluster").await.1, "unreachable: node1");
+}
+
 /// It is reported if nothing is applied, and if entries are applied but far behind the committed ones.
 #[actix::test]
 async fn apply_lag_is_reported() {

@@ -70,7 +70,9 @@ impl Cluster {
 
     fn lagging_peers(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<Finding> {
         let entries_max = observed.options.peer_lag_entries_degraded;
-        let lags = |peer: &MemberStatus| peer.lag_entries.is_some_and(|lag| lag > entries_max);
+        // A new leader assumes that a peer has no entries until it responds, so the lag of an unreachable one proves nothing.
+        let lags =
+            |peer: &MemberStatus| peer.reachable && peer.lag_entries.is_some_and(|lag| lag > entries_max);
         let names = peers_with(&mut self.lagging, status, observed.now, observed.options.lag_degraded, lags)?;
         let text = format!("more than {entries_max} log entries behind: {}", names.join(", "));
         Some(Finding { kind: FindingKind::Lagging(names), text })
