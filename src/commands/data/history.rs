@@ -36,9 +36,14 @@ pub struct DiffArgs {
 #[derive(Debug, Args)]
 pub struct CompactArgs {
     /// The number of the oldest revision that stays readable; `vaultdb status` shows the current one
+    #[arg(value_parser = parse_revision)]
     revision: Revision,
     #[command(flatten)]
     pub cluster: ClusterArgs,
+}
+
+fn parse_revision(text: &str) -> Result<Revision, &'static str> {
+    text.parse().map_err(|_| "give the number of a revision; `vaultdb status` shows the current one")
 }
 
 impl DiffArgs {

@@ -38,7 +38,7 @@ pub struct UndoArgs {
     #[arg(long, value_parser = key_parser(), conflicts_with_all = ["PREFIX", "prefix"])]
     key: Option<Key>,
     /// The state to go back to [default in an archive: the newest]
-    #[arg(long, value_name = "WHEN", value_parser = parse_moment, required_unless_present = "from")]
+    #[arg(long, value_name = "WHEN", value_parser = parse_target, required_unless_present = "from")]
     to: Option<Moment>,
     /// Keep the changes after WHEN [default: now], or take the earlier state from SOURCE
     #[arg(long, value_name = "WHEN|SOURCE", value_parser = parse_origin)]
@@ -56,6 +56,13 @@ pub struct UndoArgs {
     yes: bool,
     #[command(flatten)]
     pub cluster: ClusterArgs,
+}
+
+fn parse_target(text: &str) -> Result<Moment, String> {
+    match parse_origin(text) {
+        Ok(Origin::Saved(_)) => Err("give the backup in --from".into()),
+        _ => parse_moment(text),
+    }
 }
 
 impl UndoArgs {

@@ -52,7 +52,7 @@ pub fn parse_origin(text: &str) -> Result<Origin, String> {
 // The flags of the commands that read either a cluster or a source.
 #[derive(Debug, Args)]
 pub struct FromArgs {
-    /// Read the state at this revision
+    /// Read the state at this revision; with --from, use --to
     #[arg(long, value_name = "N")]
     pub revision: Option<Revision>,
     /// linearizable, lease or stale [default: the node's]
