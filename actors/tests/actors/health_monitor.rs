@@ -184,11 +184,11 @@ async fn lagging_and_silent_peers_are_reported() {
 }
 
 #[actix::test]
-async fn an_unreachable_peer_is_not_reported_as_lagging() {
+async fn a_silent_peer_is_not_reported_as_lagging() {
     let node = TestNode::start(options()).await;
     node.fake.set(|fake| fake.peer_lag_entries = 10_001);
     wait_for(&node, "cluster", Health::Degraded, "more than 10000 log entries behind: node1").await;
-    node.fake.set(|fake| fake.peer_unreachable = true);
+    node.fake.set(|fake| fake.peer_silent_ms = 1_000);
     wait_for(&node, "cluster", Health::Degraded, "unreachable: node1").await;
     assert_eq!(node.health("cluster").await.1, "unreachable: node1");
 }

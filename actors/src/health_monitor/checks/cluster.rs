@@ -57,12 +57,7 @@ impl Check for Cluster {
 impl Cluster {
     fn unreachable_peers(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<Finding> {
         let limit = observed.options.peer_silent_degraded;
-        // Only a leader hears from every peer, with each heartbeat.
-        let is_silent = |peer: &MemberStatus| {
-            let contact = peer.last_contact_ms.map(Duration::from_millis);
-            status.leadership.is_local && contact.is_some_and(|contact| contact > limit)
-        };
-        let is_unreachable = |peer: &MemberStatus| !peer.reachable || is_silent(peer);
+        let is_unreachable = |peer: &MemberStatus| !responds(peer, status, observed);
         let names = peers_with(&mut self.unreachable, status, observed.now, limit, is_unreachable)?;
         let text = format!("unreachable: {}", names.join(", "));
         Some(Finding { kind: FindingKind::Unreachable(names), text })
@@ -70,9 +65,10 @@ impl Cluster {
 
     fn lagging_peers(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<Finding> {
         let entries_max = observed.options.peer_lag_entries_degraded;
-        // A new leader assumes that a peer has no entries until it responds, so the lag of an unreachable one proves nothing.
-        let lags =
-            |peer: &MemberStatus| peer.reachable && peer.lag_entries.is_some_and(|lag| lag > entries_max);
+        // A new leader assumes that a peer has no entries until it responds, so the lag of a silent one proves nothing.
+        let lags = |peer: &MemberStatus| {
+            responds(peer, status, observed) && peer.lag_entries.is_some_and(|lag| lag > entries_max)
+        };
         let names = peers_with(&mut self.lagging, status, observed.now, observed.options.lag_degraded, lags)?;
         let text = format!("more than {entries_max} log entries behind: {}", names.join(", "));
         Some(Finding { kind: FindingKind::Lagging(names), text })
@@ -103,6 +99,13 @@ impl Cluster {
         let is_lagging = self.apply_lagging.update(lag > entries_max, observed.now) > limit;
         is_lagging.then(|| format!("more than {entries_max} committed entries are not applied"))
     }
+}
+
+fn responds(peer: &MemberStatus, status: &ClusterStatus, observed: &Observation<'_>) -> bool {
+    let contact = peer.last_contact_ms.map(Duration::from_millis);
+    // Only a leader hears from every peer, with each heartbeat.
+    let is_silent = status.leadership.is_local && contact > Some(observed.options.peer_silent_degraded);
+    peer.reachable && !is_silent
 }
 
 /// The names of the peers for which `condition` has held for longer than `limit`; `None` if there are none.
