@@ -29,9 +29,9 @@ const HEALTH_CHECKS: u64 = 4;
 const LOG_TIMEOUTS_MAX: u32 = 2;
 /// Applying has stalled after this many checks without progress.
 const APPLY_CHECKS_MAX: u32 = 12;
-/// A full disk counts once a voter has had space for this many checks. Disks often fill together, and each node measures its own
-/// only once a second.
-const FULL_CHECKS_MAX: u32 = 6;
+/// A full disk counts once a voter has had space at this many checks, which span 2 s. Disks often fill together, but each node
+/// measures its own only about once a second, and its report is one check old.
+const FULL_CHECKS_MAX: u32 = 9;
 /// Committing has stalled after this many checks without progress.
 const COMMIT_CHECKS_MAX: u32 = 4;
 /// The same once a probe has found no fault. The link may be full, and then each probe pushes heartbeats off it.

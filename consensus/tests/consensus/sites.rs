@@ -90,10 +90,14 @@ async fn disks_that_fill_together_cause_no_election() {
     // The leader now remembers that the others have space.
     leader.alarms_of_peers().await;
     let mut leadership = leader.subscribe_leadership();
-    for disk in cluster.disk_budgets.values() {
+    let fill = |name: &String| {
         let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: true };
-        disk.record(usage, DiskThresholds { read_only: 80, resume: 100 });
-    }
+        cluster.disk_budgets[name].record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    };
+    fill(&leader.status().node.name);
+    // The others notice at their next measurement.
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    cluster.disk_budgets.keys().for_each(fill);
     assert!(tokio::time::timeout(Duration::from_secs(3), leadership.changed()).await.is_err());
     cluster.stop().await;
 }
