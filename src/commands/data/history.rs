@@ -43,7 +43,8 @@ pub struct CompactArgs {
 }
 
 fn parse_revision(text: &str) -> Result<Revision, &'static str> {
-    text.parse().map_err(|_| "give the number of a revision; `vaultdb status` shows the current one")
+    let revision = text.parse().ok().filter(|revision| *revision > 0);
+    revision.ok_or("give the number of a revision, from 1 on; `vaultdb status` shows the current one")
 }
 
 impl DiffArgs {

@@ -24,7 +24,7 @@ use crate::commands::output::{
 use crate::commands::pages::{Paged, Pages};
 use crate::commands::prefix::{find_neighbors, neighbors_warning, PrefixArgs};
 use crate::commands::saved::{
-    parse_origin, ArchiveArgs, Origin, SavedState, SavedUndo, SortedKeys, SOURCE_HELP,
+    parse_origin, parse_target, ArchiveArgs, Origin, SavedState, SavedUndo, SortedKeys, SOURCE_HELP,
 };
 use crate::failure::Failure;
 use crate::input_file::is_standard_stream;
@@ -56,13 +56,6 @@ pub struct UndoArgs {
     yes: bool,
     #[command(flatten)]
     pub cluster: ClusterArgs,
-}
-
-fn parse_target(text: &str) -> Result<Moment, String> {
-    match parse_origin(text) {
-        Ok(Origin::Saved(_)) => Err("give the backup in --from".into()),
-        _ => parse_moment(text),
-    }
 }
 
 impl UndoArgs {

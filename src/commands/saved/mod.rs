@@ -5,6 +5,6 @@ mod source;
 mod spool;
 mod undo;
 
-pub use source::{parse_origin, ArchiveArgs, FromArgs, Origin, SavedState, SOURCE_HELP};
+pub use source::{parse_origin, parse_target, ArchiveArgs, FromArgs, Origin, SavedState, SOURCE_HELP};
 pub use spool::SortedKeys;
 pub use undo::SavedUndo;

@@ -49,6 +49,14 @@ pub fn parse_origin(text: &str) -> Result<Origin, String> {
     }
 }
 
+/// Reads the moment of `--to`, where a backup is a common mistake.
+pub fn parse_target(text: &str) -> Result<Moment, String> {
+    match parse_origin(text) {
+        Ok(Origin::Saved(_)) => Err("give the backup in --from".into()),
+        _ => parse_moment(text),
+    }
+}
+
 // The flags of the commands that read either a cluster or a source.
 #[derive(Debug, Args)]
 pub struct FromArgs {
@@ -62,7 +70,7 @@ pub struct FromArgs {
     #[arg(long, value_name = "SOURCE", conflicts_with_all = ["revision", "consistency"])]
     from: Option<PathBuf>,
     /// The moment to read from an archive [default: the newest]
-    #[arg(long, value_name = "WHEN", value_parser = parse_moment, requires = "from")]
+    #[arg(long, value_name = "WHEN", value_parser = parse_target, requires = "from")]
     to: Option<Moment>,
     #[command(flatten)]
     archive: ArchiveArgs,
