@@ -39,6 +39,7 @@ class Harm:
     # The operator has asked for their removal, which not all members know yet.
     leaving: set[str] = field(default_factory=set)
     removed: set[str] = field(default_factory=set)
+    removed_as_dead: set[str] = field(default_factory=set)
     # They have exited and said that they were removed.
     dismissed: set[str] = field(default_factory=set)
     # Each has a flipped bit since this Unix time, and may not have found it yet.
@@ -106,6 +107,7 @@ class Cluster:
         self.note(f"empty the directory of {node.name}")
         node.wipe()
         self.harm.removed.discard(node.name)
+        self.harm.removed_as_dead.discard(node.name)
         self.harm.dismissed.discard(node.name)
         self.harm.flipped_at.pop(node.name, None)
         self.start(node, ["-join", through.address, *(["--learner"] if node.name in self.learners else [])])
@@ -162,6 +164,7 @@ class Cluster:
         if not (self.removes_dead_members and name in self.harm.absent):
             raise Failed(f"{name} has lost its place in the cluster, although nobody had a reason to remove it")
         self.note(f"{name} was removed as dead")
+        self.harm.removed_as_dead.add(name)
         self.joining.add(name)
 
     def look(self) -> None:

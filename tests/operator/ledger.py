@@ -1,10 +1,12 @@
 """The writes that were acknowledged, and the clients that make them."""
 
 import base64
+import contextlib
 import hashlib
 import itertools
 import threading
 import time
+from collections.abc import Iterator
 
 from clusters import Failed
 
@@ -22,6 +24,8 @@ class Ledger:
         self.acknowledged: dict[str, str] = {}
         # These are known to be in the real cluster. Others may have gone to a younger one.
         self.old: dict[str, str] = {}
+        # The client of a node holds its lock during each write.
+        self.turns: dict[str, threading.Lock] = {}
 
     def write(self, node: Node, cluster_id: str | None = None, size: int = SMALL_BYTES) -> bool:
         key = f"{node.name}/{next(self.numbers)}"
@@ -37,13 +41,22 @@ class Ledger:
 
     def start_client(self, node: Node) -> None:
         """Like curl, the client does not ask which cluster answers. It ends with the sequence."""
+        turn = self.turns[node.name] = threading.Lock()
 
         def keep_writing() -> None:
             while True:
-                self.write(node)
+                with turn:
+                    self.write(node)
                 time.sleep(CLIENT_PAUSE_SECONDS)
 
         threading.Thread(target=keep_writing, daemon=True).start()
+
+    @contextlib.contextmanager
+    def paused_clients(self) -> Iterator[None]:
+        with contextlib.ExitStack() as stack:
+            for turn in self.turns.values():
+                stack.enter_context(turn)
+            yield
 
     def excuse_all_but(self, kept: set[str]) -> None:
         """A forced recovery loses the writes that no intact copy has."""

@@ -43,6 +43,7 @@ class Remedies:
         if leader := cluster.leader():
             self.led_at = time.monotonic()
             self.expect_one_cluster()
+            self.return_unlisted_nodes(leader)
             self.return_withdrawn_nodes(leader)
             for name in sorted(self.harm.dismissed - self.harm.removed):
                 self.followed.add("replaced a node")
@@ -88,6 +89,20 @@ class Remedies:
         cluster.wait(f"{node.name} exits and says that it was removed", lambda: node.name in self.harm.dismissed)
         cluster.joining.add(node.name)
         cluster.add_empty(node, cluster.wait("there is a leader", cluster.leader))
+
+    def return_unlisted_nodes(self, leader: Node) -> None:
+        """A second cluster keeps running if the first has removed one of its members: see "One cluster" in the guarantees."""
+        cluster = self.cluster
+        nodes = [cluster.nodes[name] for name, view in cluster.views.items() if view.cluster_id != cluster.id]
+        if not any(node.name in self.harm.removed_as_dead and node.has_quorum() for node in nodes):
+            return
+        self.followed.add("saved a cluster of a removed node")
+        with self.ledger.paused_clients():
+            if self.has_clients:
+                for node in nodes:
+                    self.save_keys(node)
+            for node in nodes:
+                cluster.add_empty(node, leader)
 
     def return_withdrawn_nodes(self, leader: Node) -> None:
         """Follows "A node has bootstrapped a second cluster" in docs/operate/troubleshooting.md, once all its nodes advise it."""

@@ -48,7 +48,7 @@ pub async fn check_removal(
         *asked = Some(Instant::now());
         if is_removed {
             let reason = format!(
-                "{} (id {}) was removed from cluster {}: empty its data directory to join again",
+                "{} (id {}) was removed from cluster {}: to join again, empty its data directory and give it peers",
                 me.name, me.id, me.cluster_id
             );
             return Some(ShutdownReason { reason, is_removed: true });
