@@ -16,6 +16,8 @@ CHANNELS_SHARE_MIN = 0.85
 
 def run(command, seconds):
     """The only run in the generator's JSON."""
+    if "--prefill" in command:
+        seconds += PREFILL_SECONDS_MAX
     # Dirty pages of an earlier run would slow this one down.
     os.sync()
     try:
@@ -52,7 +54,7 @@ def prefill(cluster, generator, keys):
         command = [generator, "get", "--endpoint", endpoint]
     else:
         command = [generator, "bench", "get", "--endpoints", endpoint, "--output", "json", *cluster.sign_in()]
-    run([*command, "--connections", "1", *durations(time), *flags], PREFILL_SECONDS_MAX)
+    run([*command, "--connections", "1", *durations(time), *flags], sum(time))
 
 
 def measure(cluster, load, time, follower=False):
