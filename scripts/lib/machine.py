@@ -1,12 +1,16 @@
 """Describes this machine: processors, memory, kernel, disk."""
 
+import contextlib
 import os
 import statistics
 import subprocess
+import sys
 import time
+from collections.abc import Iterator
 
 SYNC_PROBE_APPENDS = 200
 SYNC_PROBE_BYTES = 4096
+STOLEN_SHARE_MAX = 0.05
 
 
 def sync_latency_us(directory):
@@ -40,6 +44,23 @@ def file_system(directory):
     answer = subprocess.run(["df", "--output=fstype", directory], capture_output=True, text=True, timeout=10, check=False)
     lines = answer.stdout.split()
     return lines[-1] if answer.returncode == 0 and lines else "unknown"
+
+
+def cpu_ticks() -> tuple[int, int]:
+    """The CPU time since boot that the host gave to other virtual machines, and all CPU time."""
+    with open("/proc/stat", encoding="utf-8") as lines:
+        *others, stolen = map(int, lines.readline().split()[1:9])
+    return stolen, sum(others) + stolen
+
+
+@contextlib.contextmanager
+def warn_of_busy_host() -> Iterator[None]:
+    stolen_before, total_before = cpu_ticks()
+    yield
+    stolen, total = cpu_ticks()
+    share = (stolen - stolen_before) / max(total - total_before, 1)
+    if share > STOLEN_SHARE_MAX:
+        print(f"bench: other virtual machines took {share:.0%} of the CPU time, so times and rates are unreliable", file=sys.stderr)
 
 
 def describe(directory):

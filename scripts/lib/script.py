@@ -7,6 +7,7 @@ import signal
 import sys
 
 import clusters
+import machine
 
 
 def say(text):
@@ -76,7 +77,9 @@ def run(main):
     """Runs a benchmark and exits. SIGTERM and an interrupt leave through the blocks that stop the nodes."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     try:
-        sys.exit(main())
+        with machine.warn_of_busy_host():
+            status = main()
+        sys.exit(status)
     except clusters.Failed as error:
         sys.exit(f"bench: {error}")
     except KeyboardInterrupt:
