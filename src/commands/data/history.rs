@@ -42,9 +42,11 @@ pub struct CompactArgs {
     pub cluster: ClusterArgs,
 }
 
+const NOT_A_REVISION: &str =
+    "give the number of a revision, from 1 on; `vaultdb status` shows the current one";
+
 fn parse_revision(text: &str) -> Result<Revision, &'static str> {
-    let revision = text.parse().ok().filter(|revision| *revision > 0);
-    revision.ok_or("give the number of a revision, from 1 on; `vaultdb status` shows the current one")
+    text.parse().or(Err(NOT_A_REVISION))
 }
 
 impl DiffArgs {
@@ -140,6 +142,10 @@ pub async fn print_diff(
 
 impl CompactArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        // This is not a usage error, so that every revision that does not exist has the same exit code.
+        if self.revision == 0 {
+            return Err(Failure::Other(NOT_A_REVISION.to_owned()));
+        }
         let answer = cluster.compact(self.revision).await?;
         self.cluster
             .output

@@ -101,7 +101,7 @@ fn the_history_of_a_key_has_times_and_says_where_it_ends() {
     );
     assert!(printed.starts_with("4  2") && printed.ends_with(&end), "{printed}");
     fails(&mut command("compact now"), 2, &["give the number of a revision"]);
-    fails(&mut command("compact 0"), 2, &["from 1 on"]);
+    fails(&mut command("compact 0"), 1, &["from 1 on"]);
     succeeds(&mut command("compact 5"));
     fails(&mut command("history k"), 0, &["older versions are discarded: the history begins at revision 5"]);
     fails(&mut command("history never"), 3, &["key not found: never"]);
