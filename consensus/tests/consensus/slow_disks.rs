@@ -17,8 +17,8 @@ const FAULT_MAX: Duration = Duration::from_secs(600);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_disks_elect_and_keep_a_leader() {
     let cluster = Cluster::start_with(3, Plan { timing: TIMING, on_disk: true, ..Plan::default() }).await;
+    cluster.put_among(&[0, 1, 2], "k", "old").await;
     let old = cluster.leader().await;
-    cluster.put(old, "k", "old", 5_000).await.unwrap();
     cluster.faults.inject(FaultKind::FsyncDelay { delay: FSYNC }, FAULT_MAX);
     let rest = cluster.others(&[old]);
     cluster.cut(&[old], &rest);

@@ -296,15 +296,16 @@ impl Cluster {
         .await;
     }
 
-    /// The node among `of` that all of them know as the leader.
+    /// The node among `of` that all of them know as the leader, once a majority has answered it. Until then it refuses writes.
     pub async fn leader_among(&self, of: &[usize]) -> usize {
         eventually("a leader that all know", || {
             let leader = of.iter().copied().find(|i| self.nodes[*i].leadership().is_local)?;
-            let id = self.nodes[leader].status().node.id;
+            let status = self.nodes[leader].status();
+            let id = status.node.id;
             let known = of
                 .iter()
                 .all(|i| self.nodes[*i].leadership().leader.as_ref().is_some_and(|leader| leader.id == id));
-            known.then_some(leader)
+            (known && !status.leads_alone).then_some(leader)
         })
         .await
     }
