@@ -351,6 +351,11 @@ impl<'a, P: Payload> Scan<'a, P> {
                 if end(keep) < end(state.committed).max(end(state.purged)) || end(keep) > end(state.last) {
                     return Err(format!("truncated after {keep:?} in the state {state:?}").into());
                 }
+                // The entry is unknown if it was purged, or if its segment no longer exists.
+                let found = keep.and_then(|keep| self.tail.id_at(keep.index));
+                if found.is_some() && found != keep {
+                    return Err(format!("truncated after {keep:?}, but the log has {found:?}").into());
+                }
                 self.tail.truncate_after(keep);
                 self.index.truncate(end(keep));
                 self.missing.end = self.missing.end.min(end(keep));

@@ -65,6 +65,23 @@ fn records_of_another_version_are_no_damage() {
     }
 }
 
+/// Otherwise the log would report a last entry that it does not have.
+#[test]
+fn a_truncation_must_name_the_term_of_its_entry() {
+    let truncated_after = |keep| {
+        let (mut records, mut framed) = (Vec::new(), Vec::new());
+        record::put(&mut records, &record::Record::State(record::LogState::default()));
+        record::put(&mut records, &record::Record::Entry(id(2, 1), b"kept"));
+        record::put(&mut records, &record::Record::Entry(id(2, 2), b"removed"));
+        record::put(&mut records, &record::Record::Truncate(Some(keep)));
+        sector::frame(&mut framed, 1, 0, 1, &records);
+        recovered(&Image::from([(segment::name(1), framed)]))
+    };
+    assert_eq!(truncated_after(id(2, 1)), Some(vec![(id(2, 1), Blob(b"kept".to_vec()))]));
+    assert_eq!(truncated_after(id(1, 1)), None);
+    assert_eq!(truncated_after(id(3, 1)), None);
+}
+
 /// A lost sector looks like a write that never happened, but later batches show that it did.
 #[test]
 fn lost_sectors_before_the_last_batch() {
