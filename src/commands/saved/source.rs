@@ -52,7 +52,7 @@ pub fn parse_origin(text: &str) -> Result<Origin, String> {
 /// Reads the moment of `--to`, where a backup is a common mistake.
 pub fn parse_target(text: &str) -> Result<Moment, String> {
     match parse_origin(text) {
-        Ok(Origin::Saved(_)) => Err("give the backup in --from".into()),
+        Ok(Origin::Saved(_)) => Err("expected a time or a revision; give a backup in --from".into()),
         _ => parse_moment(text),
     }
 }
