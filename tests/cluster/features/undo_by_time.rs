@@ -95,7 +95,8 @@ fn the_first_write_after_a_restore_or_recovery_can_be_undone() {
     cluster.start_node(0, None);
     assert_first_write_is_undone(&cluster);
     fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", "1h"]), 1, &["compacted"]);
-    fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", "."]), 2, &["a time", "in --from"]);
+    let advice = "expected a time or a revision; give a backup in --from";
+    fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", "."]), 2, &[advice]);
 
     cluster.terminate(0);
     succeeds(&mut recover(&cluster, 0, &["--yes"]));
