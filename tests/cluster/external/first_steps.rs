@@ -14,9 +14,10 @@ use rustix::process::{kill_process_group, Pid, Signal};
 
 use crate::features::dev::listed_nodes;
 use crate::support::commands::succeeds;
-use crate::support::page::{as_page, can_walk, page, walk};
+use crate::support::page::{as_page, can_walk, page, steps, walk};
 use crate::support::{can_run, eventually, Cluster, Plan};
 
+const QUICKSTART: &str = "docs/start/quickstart.md";
 /// Longer than `vaultdb dev` waits for its nodes.
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -74,19 +75,18 @@ impl Drop for CtrlC {
     }
 }
 
-/// Starts the nodes with the first command of a page, and runs its examples as if in a second terminal.
-fn follow(path: &str) {
+/// Starts the nodes with the first command of `text`, and runs its examples as if in a second terminal.
+fn follow(text: &str) {
     if !can_walk() || !can_run(&["make"]) {
         return;
     }
-    let text = page(path);
     let mut cluster = Cluster::prepare(&Plan::nodes(5));
     let dir = cluster.dir();
     make_clone(&dir);
 
     // The first terminal takes the place of node0's process.
     let terminal = &mut cluster.nodes[0];
-    terminal.spawn(shell(&dir, first_commands(&text)[0]).process_group(0));
+    terminal.spawn(shell(&dir, first_commands(text)[0]).process_group(0));
     let ctrl_c = CtrlC(Pid::from_raw(terminal.pid().unwrap() as i32).unwrap());
     let output = eventually("the nodes are ready", LIMIT, || match terminal.log_text() {
         output if output.contains("ready: http://localhost:") => Ok(output),
@@ -109,12 +109,21 @@ fn follow(path: &str) {
 
 #[test]
 fn the_readme_works_in_a_new_clone() {
-    follow("README.md");
+    follow(&page("README.md"));
 }
 
 #[test]
 fn the_quickstart_works_in_a_new_clone() {
-    follow("docs/start/quickstart.md");
+    follow(&page(QUICKSTART));
+}
+
+/// The reader leaves the README at its first link to the quickstart, and keeps the nodes and their keys.
+#[test]
+fn the_quickstart_works_after_the_readme() {
+    let readme = page("README.md");
+    let (opening, _) = readme.split_once(QUICKSTART).expect("the README links to the quickstart");
+    assert!(!steps(opening).is_empty(), "the README has no example before that link");
+    follow(&format!("{opening}\n{}", page(QUICKSTART)));
 }
 
 #[test]
