@@ -21,9 +21,15 @@ docs/reference/settings.md lists all settings, including those without a flag.
 A FILE may begin with ~/. Except for certificates and their keys, - is standard input or output.
 
 Examples:
+  # One node, and another that joins it.
   vaultdb -id node0 ~/node0
   vaultdb -id node1 -haddr localhost:11001 -raddr localhost:12001 -join :11000 ~/node1
-  vaultdb -id a -haddr a:11000 -raddr a:12000 --bootstrap-expect 3 --peers a:11000,b:11000,c:11000 /data
+  # Three nodes that wait for each other, and bootstrap a cluster together.
+  vaultdb -id a -haddr localhost:11010 -raddr localhost:12010 --bootstrap-expect 3 --peers :11010,:11011,:11012 ~/a
+  vaultdb -id b -haddr localhost:11011 -raddr localhost:12011 --bootstrap-expect 3 --peers :11010,:11011,:11012 ~/b
+  vaultdb -id c -haddr localhost:11012 -raddr localhost:12012 --bootstrap-expect 3 --peers :11010,:11011,:11012 ~/c
+
+Run each node in its own terminal. On several machines, add --cluster-secret-file: see docs/operate/security.md.
 
 Exit codes: 0 clean stop, 2 usage or configuration, 70 fatal error (restart the node), 1 anything else.";
 

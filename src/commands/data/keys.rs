@@ -39,7 +39,9 @@ pub struct GetArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Write -- before a key or value that begins with a dash: vaultdb put -- flags -v")]
+#[command(
+    after_help = "Write -- before a key or value that begins with a dash.\n\nExample:\n  vaultdb put -- flags -v"
+)]
 pub struct PutArgs {
     /// The key to write
     #[arg(value_parser = key_parser(), allow_negative_numbers = true)]

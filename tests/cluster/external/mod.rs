@@ -15,6 +15,7 @@ mod examples;
 mod first_steps;
 mod foreign_pages;
 mod gunicorn;
+mod help_examples;
 mod monitoring_files;
 mod nginx;
 mod old_programs;
