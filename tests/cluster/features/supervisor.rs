@@ -103,11 +103,11 @@ fn a_program_keeps_running_when_all_its_keys_are_gone() {
 pub fn as_first_process(cluster: &Cluster, args: &[&str]) -> Option<Command> {
     let unshare = || {
         let mut command = Command::new("unshare");
-        command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
+        command.args(["--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         command
     };
     if !can_run(&["unshare"]) || !unshare().arg("true").output().unwrap().status.success() {
-        skip("a first process", "it needs root");
+        skip("a first process", "unshare cannot make a PID namespace here");
         return None;
     }
     let mut command = unshare();
