@@ -6,16 +6,19 @@ show what the kernel counts for a lone write. That depends on timing, and needs 
 
 import argparse
 import json
+import os
 import re
 import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import clusters
 import loads
 import script
+from skips import report_skip
 from tables import table
 
 # For one operation, by its name and the name of the count.
@@ -30,6 +33,11 @@ SIMULATION_SECONDS_MAX = 900
 VALIDATION = "<openraft::raft_state::RaftState<C> as validit::validate::Validate>::validate"
 NODES = 5
 LOAD_SECONDS = 5.0
+# A node starts more threads on more processors. The budgets of real processes are for this many.
+PROCESSORS = 2
+# Unlike strace, this hardly slows the nodes down, which would change what they do.
+PERF = ["perf", "stat", "-x", ",", "-e", "raw_syscalls:sys_enter"]
+PERF_NEEDS = "counting system calls needs perf, root and tracefs"
 
 
 def simulate(sim: str, seed: int, data: Path) -> Costs:
@@ -55,6 +63,7 @@ def read_profile(path: Path) -> tuple[str, int]:
 
 
 def run_processes(binary: str, data: Path) -> Costs:
+    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:PROCESSORS])
     with clusters.VaultDb(binary, NODES, str(data / "nodes")) as cluster:
         endpoint, pids = cluster.endpoint(cluster.wait_leader()), [process.pid for process in cluster.processes]
 
@@ -64,19 +73,31 @@ def run_processes(binary: str, data: Path) -> Costs:
         write()
         before = thread_switches(pids)
         writes = write()
-        switches = (thread_switches(pids) - before) / writes
-        # Unlike strace, this hardly slows the nodes down, which would change what they do.
-        counter = ["perf", "stat", "-x", ",", "-e", "raw_syscalls:sys_enter", "-p", ",".join(map(str, pids))]
-        with subprocess.Popen(counter, stderr=subprocess.PIPE, text=True) as perf:
-            try:
-                writes = write()
-            finally:
-                perf.send_signal(signal.SIGINT)
-            report = perf.communicate(timeout=clusters.STOP_SECONDS_MAX)[1]
+        counts = {"thread switches": (thread_switches(pids) - before) / writes}
+        if can_count_system_calls():
+            counts["system calls"] = system_calls_per_write(pids, write)
+        else:
+            report_skip("system calls of real processes", PERF_NEEDS)
+    return {"lone write, real processes": counts}
+
+
+def can_count_system_calls() -> bool:
+    if not shutil.which("perf"):
+        return False
+    return subprocess.run([*PERF, "true"], capture_output=True, timeout=clusters.STOP_SECONDS_MAX, check=False).returncode == 0
+
+
+def system_calls_per_write(pids: list[int], write: Callable[[], int]) -> float:
+    with subprocess.Popen([*PERF, "-p", ",".join(map(str, pids))], stderr=subprocess.PIPE, text=True) as perf:
+        try:
+            writes = write()
+        finally:
+            perf.send_signal(signal.SIGINT)
+        report = perf.communicate(timeout=clusters.STOP_SECONDS_MAX)[1]
     calls = re.search(r"^(\d+),", report, re.M)
     if not calls:
-        raise clusters.Failed(f"perf cannot count system calls; it needs root and tracefs:\n{report}")
-    return {"lone write, real processes": {"system calls": int(calls[1]) / writes, "thread switches": switches}}
+        raise clusters.Failed(f"perf has counted no system calls:\n{report}")
+    return int(calls[1]) / writes
 
 
 def thread_switches(pids: list[int]) -> int:
@@ -112,6 +133,8 @@ def main() -> None:
     arguments.add_argument("--seed", type=int, default=1, help="of the simulation")
     arguments.add_argument("--write", action="store_true", help="make these counts the budgets")
     args = arguments.parse_args()
+    if args.write and args.vaultdb and not can_count_system_calls():
+        arguments.error(f"--write would drop a budget: {PERF_NEEDS}")
     shutil.rmtree(args.data, ignore_errors=True)
     args.data.mkdir(parents=True)
     costs = run_processes(args.vaultdb, args.data) if args.vaultdb else simulate(args.sim, args.seed, args.data)
