@@ -1,6 +1,7 @@
 """A node in a container with a memory limit and no swap. It listens on the loopback address of this machine."""
 
 import contextlib
+import os
 import re
 import socket
 import threading
@@ -37,9 +38,11 @@ class Node(Endpoint):
         self.pid, self.peak_mib = 0, 0
         self.removed = threading.Event()
         addresses = ["-haddr", f"{HOST}:{http}", "-raddr", f"{HOST}:{raft}", "--etcd-addr", f"{HOST}:{etcd}"]
-        # The data is in a volume: files in a tmpfs would count as memory.
-        command = ["/vaultdb", "-id", f"node{http}", *addresses, *flags, "/data"]
-        options = ["-v", f"{binary}:/vaultdb:ro", "-v", "/data", "-e", f"VAULTDB_VALUE_BYTES_MAX={value_bytes_max}"]
+        # The data is in a volume: files in a tmpfs would count as memory. A volume at /var/tmp is writable for every user.
+        command = ["/vaultdb", "-id", f"node{http}", *addresses, *flags, "/var/tmp/data"]
+        options = ["-v", f"{binary}:/vaultdb:ro", "-v", "/var/tmp", "-e", f"VAULTDB_VALUE_BYTES_MAX={value_bytes_max}"]
+        # Without root, the test can stop only the threads of its own user.
+        options.append(f"--user={os.getuid()}:{os.getgid()}")
         self.name = docker_cli.create_limited("memory", limit_mib, *options, image, *command)
         threading.Thread(target=self.sample, daemon=True).start()
 

@@ -9,11 +9,12 @@ import time
 
 import docker_cli
 from clusters import Failed
+from skips import report_skip
 
 from cases import LOADS, Size
 from container import Node, expect
 from floods import FLOODS
-from stalls import STALLS
+from stalls import STALLS, can_stop_threads
 
 CASES = {case.__name__: case for case in LOADS + FLOODS + STALLS}
 LIMIT_MIB_MIN = 256
@@ -72,6 +73,9 @@ def main() -> int:
     if unknown := set(args.cases) - set(CASES):
         parser.error(f"unknown cases: {', '.join(unknown)}")
     names = args.cases or list(CASES)
+    if not can_stop_threads() and any(CASES[name] in STALLS for name in names):
+        report_skip("stalled disks", "they need sysctl kernel.yama.ptrace_scope=0")
+        names = [name for name in names if CASES[name] not in STALLS]
     plan = {args.mib: names} if args.mib else {LIMIT_MIB_MIN: names, 2 * LIMIT_MIB_MIN: names if args.full else names[:1]}
 
     # Leaves through the blocks that remove the containers.

@@ -14,6 +14,13 @@ PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 # Lets `waitpid` report threads, too.
 WAIT_ALL = 0x40000000
 LARGEST_VALUE_BYTES = 6 * MIB
+PTRACE_SCOPE = Path("/proc/sys/kernel/yama/ptrace_scope")
+
+
+def can_stop_threads() -> bool:
+    """A node is not a child of the test. Yama's scopes 1 and 2 let only root trace such a process, and 3 nobody: see ptrace(2)."""
+    scope = int(PTRACE_SCOPE.read_text()) if PTRACE_SCOPE.exists() else 0
+    return scope == 0 or (scope < 3 and os.geteuid() == 0)
 
 
 @contextlib.contextmanager
