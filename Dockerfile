@@ -7,20 +7,35 @@
 # The version is that of rust-toolchain.toml.
 ARG BUILD_IMAGE=rust:1.95.0-bookworm
 
+# The workspace without its code. Docker keeps the layer of the compiled dependencies while this stage has the same result.
+# A cache mount would need BuildKit, and Cargo would trust the times of files from another checkout.
+FROM ${BUILD_IMAGE} AS skeleton
+ARG PREBUILT=
+WORKDIR /src
+COPY . .
+RUN mkdir /skeleton && if [ -z "$PREBUILT" ]; then scripts/workspace-skeleton.sh /skeleton; fi
+
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=
-# `thin` builds sooner, and `pgo` runs faster: see docs/reference/performance.md.
-ARG PROFILE=release
-# The certificates that an https endpoint of --backup-to is checked against: a path in the build context. By default those of the
-# build image, if it has any.
-ARG AUTHORITIES=
 # bindgen needs libclang. The Rust image already has g++ and make.
 RUN if [ -z "$PREBUILT" ]; then \
         apt-get update && \
         apt-get install -y --no-install-recommends clang libclang-dev && \
         rm -rf /var/lib/apt/lists/*; \
     fi
+# `thin` builds sooner, and `pgo` runs faster: see docs/reference/performance.md.
+ARG PROFILE=release
+# The certificates that an https endpoint of --backup-to is checked against: a path in the build context. By default those of the
+# build image, if it has any.
+ARG AUTHORITIES=
 WORKDIR /src
+COPY --from=skeleton /skeleton/ ./
+# The empty crates are removed again. They are newer than the real sources, so Cargo would take them for up to date.
+RUN if [ -z "$PREBUILT" ]; then \
+        if [ "$PROFILE" = pgo ]; then PROFILE=release; fi && \
+        cargo build --profile "$PROFILE" --locked --bin vaultdb && \
+        cargo clean --profile "$PROFILE" --locked --workspace; \
+    fi
 COPY . .
 RUN if [ -z "$PREBUILT" ] && [ "$PROFILE" = pgo ]; then \
         rustup component add llvm-tools && scripts/build-pgo.sh && PREBUILT=target/pgo/vaultdb; \

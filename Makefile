@@ -116,6 +116,8 @@ pods-test: $(if $(VAULTDB_BINARY),,build-dev) ## Run all tests with real kubelet
 
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004
+	@images="$$(docker images --quiet "$${COMPOSE_IMAGE:-vaultdb:local}")" && if [ -z "$$images" ]; then \
+		echo "The first build of the image takes about 20 minutes on two cores. Later builds reuse its dependencies."; fi
 	@$(COMPOSE) up -d --build
 
 .PHONY: compose-down
