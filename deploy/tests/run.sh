@@ -65,12 +65,5 @@ pass "the Debian package is installed, started, reinstalled and removed"
 
 docker image rm "$DIST_IMAGE" >/dev/null
 docker load --quiet --input "$DIST_DIR"/*-image.tar.gz
-# With the restrictions of the chart's pods, which tests/pods runs.
-docker run --rm --network none --read-only --cap-drop ALL --entrypoint sh "$DIST_IMAGE" \
-    -c 'vaultdb -id node0 & [ "$(id -u)" = 10001 ] && timeout 60 sh -c "until vaultdb probe; do sleep 0.2; done" && vaultdb put color blue'
-pass "a node runs in the image"
-
 docker load --quiet --input "$DIST_DIR"/*-etcd.tar.gz
-docker run --rm --network none "$ETCD_IMAGE" sh -ec \
-    'etcd & etcdctl --dial-timeout 60s --command-timeout 60s put color blue; etcdctl snapshot save s.db; etcdutl snapshot status s.db'
-pass "the image for etcd mode has etcd, etcdctl and etcdutl"
+deploy/tests/images.sh "$DIST_IMAGE" "$ETCD_IMAGE"
