@@ -36,12 +36,14 @@ tier_test_more() {
     step   compose          15 on_debug tests/compose/run.sh
 }
 
+# scripts/release-check-parts.sh divides the steps among the jobs of the workflow. A step may rely only on those before the first `collect`.
 tier_release_check() {
     beside programs         40 install_programs etcd-release.sh seaweedfs-release.sh kubernetes-release.sh runtime-base.sh
     always build            60 cargo test --locked --no-run
     step   previous-release 40 scripts/previous-release.sh
     collect
     step   workflow         10 check_workflow
+    step   publish          15 deploy/tests/publish.sh
     step   rustdoc          30 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     step   ignored          60 with_etcdctl ignored_tests
     step   new-seeds        90 with_etcdctl with_new_seeds cargo_test --tests
@@ -57,6 +59,7 @@ tier_release_check() {
     step   kubernetes-suite 60 on_debug tests/peer_suites/run.sh kubernetes
     step   etcd-suite       90 on_debug tests/peer_suites/run.sh etcd
     step   pods             90 on_debug tests/pods/run.sh
+    step   readme           20 scripts/walk-readme.sh
     step   demo             20 on_debug demo --processes --fast
     step   demo-containers  20 on_debug demo --compose
     step   compose          45 on_debug tests/compose/run.sh --full

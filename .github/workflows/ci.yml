@@ -1,4 +1,4 @@
-# Tests every change, and runs the long tests every night. A tag such as v1.2.3 runs all of them, then publishes the packages, the image and the chart.
+# Tests every change, and runs the long tests every night. A tag such as v1.2.3 runs all of them, then publishes the packages, the images and the chart.
 name: CI
 
 on:
@@ -16,6 +16,10 @@ permissions:
 concurrency:
   group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  # An image with an attestation is a manifest list, which `docker manifest create` cannot put into another list.
+  BUILDX_NO_DEFAULT_ATTESTATIONS: "1"
 
 jobs:
   test:
@@ -53,6 +57,17 @@ jobs:
           make install-deps
           cargo "+$version" check --locked --all-targets
 
+  # Nothing is published for macOS, so a release does not wait for this job.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 75
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install --no-self-update
+      - run: scripts/walk-readme.sh
+
   # A binary built on the runner needs a newer C library than Debian 12 has, so `test` skips the container tests. They run here.
   packages:
     runs-on: ubuntu-24.04
@@ -80,11 +95,30 @@ jobs:
           if-no-files-found: error
           retention-days: 7
 
-  release-check:
+  release-check-parts:
     if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    needs: packages
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 5
+    outputs:
+      parts: ${{ steps.divide.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: divide
+        run: |
+          parts="$(scripts/release-check-parts.sh)"
+          echo "parts=$parts" >>"$GITHUB_OUTPUT"
+
+  release-check:
+    name: release-check (${{ matrix.part.steps }})
+    needs: [packages, release-check-parts]
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.release-check-parts.outputs.parts) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ matrix.part.minutes }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -99,6 +133,7 @@ jobs:
         run: tar -xzf dist/vaultdb-*-x86_64.tar.gz --strip-components=1 -C "$RUNNER_TEMP"
       - run: make release-check
         env:
+          STEPS: ${{ matrix.part.preparation }} ${{ matrix.part.steps }}
           VAULTDB_BINARY: ${{ runner.temp }}/vaultdb
           # These need root, and the pods also cgroups of version 1.
           EXPECTED_SKIPS: |
@@ -106,12 +141,13 @@ jobs:
             nodes that fill their disks
             an archive on a full disk
             a migration on a full disk
+            system calls of real processes
             combined-faults
             pods
 
   release:
     if: github.ref_type == 'tag'
-    needs: [test, minimum-rust, packages, release-check]
+    needs: [test, minimum-rust, packages, release-check, images-arm64]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -133,8 +169,8 @@ jobs:
             gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --generate-notes
           fi
 
-  # The image for amd64 comes from `packages`.
-  image-arm64:
+  # The images for amd64 come from `packages`.
+  images-arm64:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 120
@@ -142,23 +178,32 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: ./.github/actions/debian-mirror
       - run: docker build --tag vaultdb:arm64 .
-      - name: Write and read a key
+      - name: Build the image for etcd mode, and save both
         run: |
-          docker run --detach --name node vaultdb:arm64 -id node0 -haddr localhost:11000 -raddr localhost:12000
-          docker exec node vaultdb put color blue --timeout 1m
-          test "$(docker exec node vaultdb get color)" = blue
-      - run: docker save vaultdb:arm64 | gzip --fast >image-arm64.tar.gz
+          container="$(docker create vaultdb:arm64)"
+          docker cp "$container:/usr/local/bin/vaultdb" "$RUNNER_TEMP"
+          docker cp "$container:/etc/ssl/certs/ca-certificates.crt" "$RUNNER_TEMP"
+          name="dist/vaultdb-$("$RUNNER_TEMP/vaultdb" --version | cut -d ' ' -f 2)-linux-aarch64"
+          mkdir dist
+          scripts/etcd-image.sh "$RUNNER_TEMP/vaultdb" vaultdb/etcd:arm64 "$name-etcd.tar" "$RUNNER_TEMP/ca-certificates.crt"
+          docker save --output "$name-image.tar" vaultdb:arm64
+          gzip --fast dist/*.tar
+      - name: Write and read a key in each image
+        run: |
+          docker load --input dist/*-etcd.tar.gz
+          deploy/tests/images.sh vaultdb:arm64 vaultdb/etcd:arm64
       - uses: actions/upload-artifact@v6
         with:
-          name: image-arm64
-          path: image-arm64.tar.gz
+          name: images-arm64
+          path: dist/
           if-no-files-found: error
           retention-days: 7
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [test, minimum-rust, packages, release-check, image-arm64]
+    needs: [test, minimum-rust, packages, release-check, images-arm64]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -170,18 +215,13 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v7
         with:
-          pattern: "{packages,image-arm64}"
+          pattern: "{packages,images-arm64}"
           merge-multiple: true
           path: dist
-      - name: Publish the image and the chart
+      - name: Publish the images and the chart
         env:
           TOKEN: ${{ github.token }}
         run: |
-          version="${GITHUB_REF_NAME#v}"
-          docker load --input "dist/vaultdb-$version-linux-x86_64-image.tar.gz"
-          docker load --input dist/image-arm64.tar.gz
-          docker tag "vaultdb:$version" "vaultdb:$version-amd64"
-          docker tag vaultdb:arm64 "vaultdb:$version-arm64"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          scripts/publish.sh "ghcr.io/$GITHUB_REPOSITORY" "$version"
+          scripts/publish.sh "ghcr.io/$GITHUB_REPOSITORY" "${GITHUB_REF_NAME#v}" dist

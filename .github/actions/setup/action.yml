@@ -1,5 +1,5 @@
 name: Set up the runner
-description: Gives an Ubuntu runner the pinned Rust, the caches, namespaces and a Debian mirror.
+description: Gives an Ubuntu runner the pinned Rust and Python, the caches, namespaces, tracing and a Debian mirror.
 
 runs:
   using: composite
@@ -14,16 +14,14 @@ runs:
     - name: Install the Rust of rust-toolchain.toml
       shell: bash
       run: rustup toolchain install --no-self-update
+    # The old clients of tests/etcd are pinned for the Python of Debian 12.
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.11"
     - name: Make room for the builds and the programs of the tests
       shell: bash
       run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
-    - name: Allow tests to create network namespaces
+    - name: Allow tests to create namespaces, and to stop threads of their nodes
       shell: bash
-      run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-    # The keys come from Debian's image, because Ubuntu's copy of them is older than Debian 13.
-    - name: Name the mirror from which scripts/debian-programs.sh gets etcd and the Go tests
-      shell: bash
-      run: |
-        docker run --rm debian:bookworm-slim cat /usr/share/keyrings/debian-archive-keyring.gpg >"$RUNNER_TEMP/debian.gpg"
-        echo "DEBIAN_KEYRING=$RUNNER_TEMP/debian.gpg" >>"$GITHUB_ENV"
-        echo "DEBIAN_MIRROR=https://deb.debian.org/debian" >>"$GITHUB_ENV"
+      run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 kernel.yama.ptrace_scope=0
+    - uses: ./.github/actions/debian-mirror
