@@ -174,6 +174,9 @@ def write_round(cluster: Cluster, name: str) -> None:
     cluster.call("POST", "/v1/txn", {"then": [{"incr": {"key": f"{name}/counter", "by": -7}}]})
     cluster.call("POST", f"/v1/copy?key={name}/text&to={name}/copied")
     cluster.call("POST", f"/v1/move?key={name}/copied&to={name}/moved")
+    cluster.call("POST", f"/v1/copy?key={name}/text&to={name}/source")
+    cluster.send("POST", f"/v1/move?key={name}/source&to={name}/moved-once", headers={"Idempotency-Key": f"{name}/moved-once"})
+    cluster.call("POST", f"/v1/incr/{name}/expiring?ttl={CENTURY_SECONDS}s")
     write_as_other_authors(cluster, name)
     # Credentials have no revision, so a key comes last: a restore to its revision has all of them.
     cluster.send("PUT", f"/v1/kv/{name}/large", b"large " * 50)

@@ -73,6 +73,18 @@ fn check_counters(cluster: &Cluster, node: usize, frozen: &Frozen) {
     }
 }
 
+/// A repeated move gets its first response, although its source is gone.
+fn check_moves(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    for item in frozen.list("keys") {
+        let Some(key) = item["key"].as_str() else { continue };
+        let Some(folder) = key.strip_suffix("/moved-once") else { continue };
+        let repeated = Request::post(format!("/v1/move?key={folder}/source&to={key}"), "");
+        let report = cluster.ask(node, &repeated.header("Idempotency-Key", key)).ok();
+        assert_eq!(report["keys"], 1, "{key}");
+        assert_eq!(report["revision"], item["revision"], "{key}");
+    }
+}
+
 /// Each quota is used up.
 fn check_quotas(cluster: &Cluster, node: usize, expected: &Value) {
     let Some(quotas) = expected["quotas"].as_array() else { return };
@@ -142,6 +154,7 @@ fn check_everything(cluster: &Cluster, frozen: &Frozen) {
         check_history(cluster, node, frozen);
         check_authors(cluster, node, frozen);
         check_counters(cluster, node, frozen);
+        check_moves(cluster, node, frozen);
         check_quotas(cluster, node, &frozen.expected);
         check_credentials(cluster, node, &frozen.expected);
         check_settings(cluster, node, frozen);
@@ -252,6 +265,20 @@ fn killed_standby_of_each_release_opens_and_is_promoted() {
         check_keys(&cluster, 0, &frozen);
         check_credentials(&cluster, 0, &frozen.expected);
         cluster.must_put(0, "~new", "1");
+    }
+}
+
+/// A start would replace a copy that it cannot read, so only `check` shows that the copy is understood.
+#[test]
+fn secret_copy_of_each_release_reveals_a_lost_secret() {
+    for release in releases_since("0.7.0") {
+        let dir = tempfile::tempdir().unwrap();
+        Frozen::of(release, "node").unpack(dir.path());
+        let data = dir.path().join("node0");
+        std::fs::remove_file(data.join("cluster-secret")).unwrap();
+        let output = vaultdb().arg("check").arg(&data).output().unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(report.contains("cluster-secret is not what the node has stored"), "{output:?}");
     }
 }
 
