@@ -10,9 +10,9 @@ cd "$(dirname "$0")/.."
 # background, until the next `collect`.
 
 tier_test() {
-    always build            60 cargo test --locked --no-run --test '*'
-    step   crates           20 integration_tests
-    step   cluster-core     20 cargo_test --test cluster core::
+    always build            60 with_crate_tests cargo test --locked --no-run --test cluster_core
+    step   crates           20 with_crate_tests cargo_test
+    step   cluster-core     20 cargo_test --test cluster_core core::
 }
 
 tier_test_more() {
@@ -25,6 +25,7 @@ tier_test_more() {
     step   script-tests      5 python_tests scripts/tests scripts/demo/tests tests/peer_suites
     step   unit             15 cargo_test --workspace --lib --bins
     step   doc-tests        10 cargo_test --doc
+    step   start-model      10 cargo_test --test start_model
     step   simulator        20 scripts/simulate.sh --fixed
     step   cost             15 scripts/bench.sh cost
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
@@ -81,10 +82,10 @@ install_programs() {
 
 cargo_test() { cargo test --locked --no-fail-fast "$@"; }
 
-# Cargo cannot leave out one test program, so this names all the others.
-integration_tests() {
+# with_crate_tests COMMAND...: adds the test programs that have no step of their own. Cargo has no flag to leave a program out.
+with_crate_tests() {
     programs="$(cargo metadata --no-deps --format-version 1 | grep -o '"kind":\["test"\][^}]*' | sed 's/.*"name":"\([^"]*\)".*/\1/')"
-    cargo_test $(grep -vx cluster <<<"$programs" | sed 's/^/--test=/')
+    "$@" $(grep -vxE 'cluster|cluster_core|start_model' <<<"$programs" | sed 's/^/--test=/')
 }
 
 # The functions that are left out are no tests: one writes the screenshots, and the others are child processes of tests.

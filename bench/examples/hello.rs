@@ -5,13 +5,13 @@
 
 use std::process::ExitCode;
 
+use actix_web::rt::System;
 use actix_web::{web, App, HttpResponse, HttpServer};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[actix_web::main]
-async fn main() -> ExitCode {
+fn main() -> ExitCode {
     let numbers: Option<Vec<usize>> = std::env::args().skip(1).map(|arg| arg.parse().ok()).collect();
     let Some([port, workers, body_bytes]) = numbers.as_deref() else {
         eprintln!("usage: hello PORT WORKERS BODY_BYTES");
@@ -21,7 +21,7 @@ async fn main() -> ExitCode {
         eprintln!("hello: {port} is not a port");
         return ExitCode::from(2);
     };
-    match serve(port, (*workers).max(1), *body_bytes).await {
+    match System::new().block_on(serve(port, (*workers).max(1), *body_bytes)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("hello: {error}");

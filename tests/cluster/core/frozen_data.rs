@@ -5,10 +5,9 @@ use std::process::Command;
 
 use serde_json::{json, Value};
 
-use crate::features::archive_commands::KEY_FILE;
 use crate::support::cluster::{CONVERGE_LIMIT, FORM_LIMIT};
 use crate::support::commands::{fails, input, succeeds};
-use crate::support::frozen::{assert_same, releases, releases_since, Frozen};
+use crate::support::frozen::{assert_same, releases, releases_since, Frozen, KEY_FILE};
 use crate::support::{access, eventually, http, vaultdb, Cluster, Plan, Request};
 
 /// More than a migration has.

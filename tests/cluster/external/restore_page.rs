@@ -4,7 +4,8 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::features::archive_commands::{recipient, KEY_FILE};
+use crate::features::archive_commands::recipient;
+use crate::support::frozen::KEY_FILE;
 use crate::support::page::{can_isolate, can_walk, section, walk_isolated};
 use crate::support::seaweedfs::SeaweedFs;
 use crate::support::{can_run, Cluster, Plan};

@@ -10,10 +10,10 @@ use vaultdb_kv::Moment;
 use crate::core::backup::restore_args;
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::{client, fails, input, succeeds};
+use crate::support::frozen::KEY_FILE;
 use crate::support::page::{can_walk, section, walk};
 use crate::support::{eventually, vaultdb, Cluster, Plan, Request};
 
-pub const KEY_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/archive.key");
 const OTHER_KEY: &str = "AGE-SECRET-KEY-1NHV4K7W52G53EFZA67URH3PPD0P8ZF6C3DQQFCLNW3TJ6RFPUG5Q3SRTEF";
 
 pub fn recipient() -> String {

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::core::backup::restore_args;
 use crate::external::dashboard::flawless;
-use crate::features::archive_commands::KEY_FILE;
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::{client, fails, succeeds};
+use crate::support::frozen::KEY_FILE;
 use crate::support::{browser, eventually, snapshots, vaultdb, Cluster, Plan};
 
 const SECRET: &str = "a-made-up-password";

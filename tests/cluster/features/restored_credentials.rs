@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use serde_json::{json, Value};
 
 use crate::core::backup::restore_args;
-use crate::features::archive_commands::{recipient, KEY_FILE};
+use crate::features::archive_commands::recipient;
 use crate::support::access::{self, Access};
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::{client, succeeds};
+use crate::support::frozen::KEY_FILE;
 use crate::support::{eventually, http, vaultdb, Cluster, Plan, Request};
 
 const OTHER_SECRET: &str = "fedcba9876543210fedcba9876543210";

@@ -12,6 +12,9 @@ use serde_json::Value;
 use crate::support::commands::succeeds;
 use crate::support::{Cluster, Plan};
 
+/// The age identity that decrypts the archives of the tests.
+pub const KEY_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/archive.key");
+
 /// Replicas are compared often, and nodes start quickly.
 const SETTINGS: [(&str, &str); 3] = [
     ("VAULTDB_CONSISTENCY_CHECK_INTERVAL_MS", "100"),
