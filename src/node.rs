@@ -105,9 +105,14 @@ pub fn run_prepared(
 
 /// Many systems allow a process few open files until it asks for more, and each connection takes one.
 fn allow_open_files() {
+    /// macOS reports no hard limit, but may refuse a soft limit above its `OPEN_MAX`.
+    const OPEN_FILES_FALLBACK: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
-    // With fewer files, the node serves fewer connections.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+    if raise(limit.maximum).is_err() {
+        // With fewer files, the node serves fewer connections.
+        let _ = raise(limit.current.map(|files| files.max(OPEN_FILES_FALLBACK)));
+    }
 }
 
 async fn serve(

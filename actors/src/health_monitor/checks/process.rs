@@ -25,6 +25,8 @@ impl Check for Process {
         }
         let limits = match observed.process {
             None => None,
+            // The statistics come from `/proc`, which only Linux has.
+            Some(Err(_)) if !cfg!(target_os = "linux") => None,
             Some(Err(reason)) => {
                 Some(HealthState::degraded(format!("cannot read process statistics: {reason}")))
             }
