@@ -28,6 +28,7 @@ use crate::repair::corruption_watch::mark_corruption;
 use crate::start::{self, ConsensusConfig, RaftThread};
 use crate::status::cluster_status;
 use crate::stores::StartError;
+use crate::tasks::spawn_blocking;
 use crate::transport::message::{KeepAliveRequest, Request, Response};
 use crate::write::forward::forward;
 use crate::write::propose::submitted;
@@ -297,7 +298,7 @@ impl Consensus {
             log::warn!("cannot stop consensus: {e}");
         }
         let store = context.store.clone();
-        match tokio::task::spawn_blocking(move || store.flush()).await {
+        match spawn_blocking(move || store.flush()).await {
             Ok(Ok(())) => {}
             Ok(Err(e)) => log::warn!("cannot flush the store: {e}"),
             Err(e) => log::warn!("cannot flush the store: {e}"),
@@ -306,7 +307,7 @@ impl Consensus {
         let thread = self.thread.handle.lock().take();
         if let Some(thread) = thread {
             // A panic of that thread was reported when it happened.
-            drop(tokio::task::spawn_blocking(move || drop(thread.join())).await);
+            drop(spawn_blocking(move || drop(thread.join())).await);
         }
     }
 }

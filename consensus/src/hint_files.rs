@@ -23,6 +23,7 @@ use vaultdb_storage::VersionedFile;
 use crate::context::Context;
 use crate::repair::known_members::{self, Members};
 use crate::site::{Site, SiteClaim};
+use crate::tasks::spawn_blocking;
 use crate::transport::tcp::{needs_name_server, split_address};
 
 const ADDRESSES: VersionedFile = VersionedFile { name: "addresses.json", format: 1 };
@@ -101,7 +102,7 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> HintFile<T> {
         let (data_dir, file) = (self.data_dir.clone(), self.file);
         let write = move || file.save(&data_dir, &contents).map(|()| contents);
         // The task fails only if the runtime is shutting down.
-        let Ok(written) = tokio::task::spawn_blocking(write).await else { return false };
+        let Ok(written) = spawn_blocking(write).await else { return false };
         if let Err(e) = &written {
             log::warn!("cannot write {}: {e}", file.name);
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::{unix_ms, version, Command, DiskBudget, HistorySpan, Revision};
@@ -16,6 +15,7 @@ use vaultdb_storage::{Cleanup, History, ReadFailure};
 use crate::context::Context;
 use crate::log_entry::SharedCommand;
 use crate::options::HistoryOptions;
+use crate::tasks::spawn_blocking;
 use crate::write::propose::Proposer;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.
 //!
-//! Each module uses only those before it in this order: `site`, `zones`, `api`, `foreign_data`, `cluster_id`, `identity`,
+//! Each module uses only those before it in this order: `tasks`, `site`, `zones`, `api`, `foreign_data`, `cluster_id`, `identity`,
 //! `other_clusters`, `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `campaign_backoff`, `context`,
 //! `peer_status`, `write`, `read_index`, `lease`,
 //! `leader_call`, `leadership`, `membership`, `repair`, `hint_files`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
@@ -45,6 +45,7 @@ mod snapshot;
 mod start;
 mod status;
 mod stores;
+pub mod tasks;
 pub mod transport;
 mod value_conversion;
 mod write;

@@ -50,6 +50,7 @@ use crate::snapshot::fetch::Offers;
 use crate::snapshot::receive::{Received, SnapshotSink};
 use crate::snapshot::room::with_margin;
 use crate::snapshot::transfers::Transfers;
+use crate::tasks::spawn_blocking;
 use crate::transport::hello::{FormAnswer, FormCall, Hello};
 use crate::transport::message::{
     Append, AppendAnswer, Request, Response, SnapshotBegin, SnapshotChunk, VoteAnswer, VoteCall,
@@ -415,7 +416,7 @@ impl Running {
     async fn free_quarantined_space(&self, bytes: u64) -> Result<(), String> {
         let lacks_room = self.context.disk_budget.room_bytes().is_some_and(|room| room < with_margin(bytes));
         let Some(dir) = self.data_dir.clone().filter(|_| lacks_room) else { return Ok(()) };
-        let removed = tokio::task::spawn_blocking(move || quarantine::remove_tables(&dir)).await;
+        let removed = spawn_blocking(move || quarantine::remove_tables(&dir)).await;
         removed.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
     }
 

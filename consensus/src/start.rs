@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -58,6 +59,7 @@ use crate::snapshot::receive::SnapshotSink;
 use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
 use crate::stores::{StartError, Stores};
+use crate::tasks::spawn;
 use crate::transport::connection_pool::ConnectionPool;
 use crate::transport::faults::PeerFaults;
 use crate::transport::link::{member_name, Link};
@@ -197,18 +199,18 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         votes_from,
         has_caught_up: false.into(),
     });
-    tokio::spawn(server::serve(running.clone(), running.context.connections.clone(), config.listener));
-    tokio::spawn(read_index.run(confirmations));
+    spawn(server::serve(running.clone(), running.context.connections.clone(), config.listener));
+    spawn(read_index.run(confirmations));
     spawn_tasks(&running, config.node.raft, config.founding);
     Ok(running)
 }
 
 fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
     let Running { context, data_dir, log, changes, agreement, integrity, .. } = running;
-    tokio::spawn(watch_leadership(context.clone()));
-    tokio::spawn(watch_corruption(context.clone(), data_dir.clone()));
+    spawn(watch_leadership(context.clone()));
+    spawn(watch_corruption(context.clone(), data_dir.clone()));
     let interval_ms = options.consistency_check_interval_ms;
-    tokio::spawn(compare_replicas(context.clone(), agreement.clone(), running.history.clone(), interval_ms));
+    spawn(compare_replicas(context.clone(), agreement.clone(), running.history.clone(), interval_ms));
     let scrubber = Scrubber {
         context: context.clone(),
         log: log.clone(),
@@ -248,14 +250,18 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
 
 /// Runs a task for as long as consensus does.
 fn spawn_until_stopped(context: &Context, task: impl Future<Output = ()> + Send + 'static) {
-    let mut fatal = context.fatal.subscribe();
-    tokio::spawn(async move {
-        tokio::select! {
-            biased;
-            _ = fatal.wait_for(Option::is_some) => {}
-            () = task => {}
-        }
-    });
+    // The inner function is compiled once, not for each type of task.
+    fn spawn_boxed(context: &Context, task: BoxFuture<'static, ()>) {
+        let mut fatal = context.fatal.subscribe();
+        spawn(async move {
+            tokio::select! {
+                biased;
+                _ = fatal.wait_for(Option::is_some) => {}
+                () = task => {}
+            }
+        });
+    }
+    spawn_boxed(context, Box::pin(task));
 }
 
 async fn start_raft(

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vaultdb_kv::{DiskBudget, DutyCycle};
 
 use crate::context::Context;
+use crate::tasks::spawn_blocking;
 
 /// There can be new work when the cluster version has risen, or a snapshot was installed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use vaultdb_consensus::tasks::spawn_blocking;
 use vaultdb_kv::faults::FAULTS_MAX;
 use vaultdb_kv::{ActiveFault, FaultKind};
 
@@ -157,7 +158,7 @@ async fn flip_bits(state: &NodeState, file: DataFile) -> Result<(), FaultError> 
         }
         corrupt_file::flip_bits(&dir, file).map_err(failed)
     };
-    let flipped = tokio::task::spawn_blocking(flip).await.map_err(failed)??;
+    let flipped = spawn_blocking(flip).await.map_err(failed)??;
     let no_file = || FaultError::Impossible { reason: format!("there is no {} file yet", file.name()) };
     state.events.push(ComponentId::Integrity, EventKind::FaultInjected, flipped.ok_or_else(no_file)?);
     Ok(())
@@ -165,7 +166,7 @@ async fn flip_bits(state: &NodeState, file: DataFile) -> Result<(), FaultError> 
 
 async fn flip_state(state: &NodeState) -> Result<(), FaultError> {
     let replica = state.replica().ok_or(FaultError::Unavailable)?.clone();
-    let flipped = tokio::task::spawn_blocking(move || replica.flip_state()).await;
+    let flipped = spawn_blocking(move || replica.flip_state()).await;
     flipped.map_err(failed)?.map_err(failed)?;
     let detail = "the replicated state was changed on this node only";
     state.events.push(ComponentId::Integrity, EventKind::FaultInjected, detail);

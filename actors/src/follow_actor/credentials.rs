@@ -8,8 +8,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
+use vaultdb_consensus::tasks::spawn_blocking;
 use vaultdb_kv::follow::{
     CredentialChange, CredentialPlan, CredentialReport, FollowOutcome, FollowStep, Source, TakenCredentials,
     CREDENTIAL_CHANGES_MAX,

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use actix::fut::{wrap_future, ActorFutureExt};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, MessageResult};
+use vaultdb_consensus::tasks::spawn_blocking;
 use vaultdb_kv::{Health, Key, ReadError};
 use vaultdb_tls::Certificates;
 
@@ -183,7 +184,7 @@ impl HealthMonitor {
         }
         let key = Key::new(PROBE_KEY).expect("a valid key");
         self.store_read_since = Some(now);
-        let read = tokio::task::spawn_blocking(move || replica.get(&key));
+        let read = spawn_blocking(move || replica.get(&key));
         ctx.spawn(wrap_future(read).map(move |read, this: &mut Self, _| {
             this.store_read_since = None;
             let error = match read {
@@ -211,7 +212,7 @@ impl HealthMonitor {
         }
         self.is_reading_process_stats = true;
         let source = self.state.options.system_stats.clone();
-        let read = tokio::task::spawn_blocking(move || source.process());
+        let read = spawn_blocking(move || source.process());
         ctx.spawn(wrap_future(read).map(|read, this: &mut Self, _| {
             this.is_reading_process_stats = false;
             this.process_stats = Some(match read {

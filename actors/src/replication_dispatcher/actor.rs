@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult};
 use tokio::time::sleep;
+use vaultdb_consensus::tasks::spawn_local;
 
 use super::counters::Counters;
 use super::queue::Queue;
@@ -74,12 +75,12 @@ impl Actor for ReplicationDispatcher {
         // tokio spends two system calls on each timer that is due before all others of its thread. This one comes before the
         // deadlines of batches.
         let alive = address.clone();
-        actix_rt::spawn(async move {
+        spawn_local(async move {
             while alive.upgrade().is_some() {
                 sleep(Duration::from_secs(1)).await;
             }
         });
-        actix_rt::spawn(async move {
+        spawn_local(async move {
             while leadership.changed().await.is_ok() {
                 let Some(address) = address.upgrade() else { return };
                 address.do_send(LeaderChanged);

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, Notify};
 use tokio::time::{sleep, timeout_at};
+use vaultdb_consensus::tasks::spawn_local;
 use vaultdb_kv::WriteError;
 
 use super::actor::{ReplicationDispatcher, Submit};
@@ -41,8 +42,8 @@ impl WriteBatcher {
             results: Arc::default(),
         });
         let (weak, has_writes) = (Rc::downgrade(&batcher), batcher.has_writes.clone());
-        actix_rt::spawn(send_batches(weak.clone(), has_writes, dispatcher, state));
-        actix_rt::spawn(deliver_results(weak, batcher.results.clone()));
+        spawn_local(send_batches(weak.clone(), has_writes, dispatcher, state));
+        spawn_local(deliver_results(weak, batcher.results.clone()));
         batcher
     }
 

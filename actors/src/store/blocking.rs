@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
+use vaultdb_consensus::tasks::spawn_blocking;
 use vaultdb_kv::ReadError;
 use vaultdb_storage::{History, ReadFailure, ScanProgress};
 
@@ -113,7 +114,7 @@ async fn run<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
     let _timer = stopwatch::time(Phase::Reading);
-    match tokio::task::spawn_blocking(move || (read(), permit)).await {
+    match spawn_blocking(move || (read(), permit)).await {
         Ok((found, _permit)) => found,
         Err(error) => Err(ReadError::Store { reason: format!("a read did not finish: {error}") }),
     }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, ActorContext, Arbiter, ArbiterHandle, AsyncContext, Context, Handler, Message};
 use tokio::time::timeout;
+use vaultdb_consensus::tasks::spawn_local;
 use vaultdb_kv::Backoff;
 
 use crate::node_state::NodeState;
@@ -215,7 +216,7 @@ impl Supervisor {
         let Some(replica) = state.replica().filter(|replica| replica.leadership().is_local).cloned() else {
             return state.escalate(id, reason);
         };
-        actix_rt::spawn(async move {
+        spawn_local(async move {
             let limit = state.options.handover_timeout;
             let handover = replica.transfer_leader(None, Instant::now() + limit);
             let result = match timeout(limit, handover).await {
@@ -281,7 +282,7 @@ impl Handler<ConsensusStarted> for Supervisor {
         self.children.extend(msg.0);
         new.chain(waiting).for_each(|index| self.start(index, None, ctx));
         let state = self.state.clone();
-        actix_rt::spawn(async move {
+        spawn_local(async move {
             let Some(replica) = state.replica() else { return };
             let reason = replica.failed().await;
             state.escalate(ComponentId::Raft, format!("consensus stopped: {reason}"));

@@ -15,6 +15,7 @@ use crate::bootstrap::wait_reason::Notice;
 use crate::log_place::claim_log;
 use crate::repair::journal::Journal;
 use crate::repair::known_members::Members;
+use crate::tasks::{spawn, spawn_blocking, spawn_on};
 use crate::transport::Tcp;
 use crate::{migration, Consensus, ConsensusConfig};
 
@@ -34,17 +35,17 @@ pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
     let known = options.known_peers();
     if !known.is_empty() {
         let client = options.client(STATUS_TIMEOUT, Some(consensus.status().node.id));
-        tokio::spawn(find_peers(consensus.clone(), client, known));
+        spawn(find_peers(consensus.clone(), client, known));
     } else if options.entry == Entry::Alone {
         let context = &consensus.running.context;
-        context.runtime.spawn(warn_of_missing_peers(context.clone()));
+        spawn_on(&context.runtime, warn_of_missing_peers(context.clone()));
     }
     options.notice.send_replace(None);
     if consensus.running.standing.may_give_way() {
         // The port belongs to consensus now, and must close with it.
         options.raft_listeners.clear();
         let link = options.link(None)?;
-        consensus.running.context.runtime.spawn(watch_callers(consensus.running.clone(), options, link));
+        spawn_on(&consensus.running.context.runtime, watch_callers(consensus.running.clone(), options, link));
     }
     Ok(consensus)
 }
@@ -88,7 +89,7 @@ async fn start(options: &BootOptions, need: Option<Need>) -> Result<Consensus, B
         stores,
     };
     // Opening the stores reads the disk and replays the log.
-    Ok(tokio::task::spawn_blocking(move || Consensus::start(config)).await??)
+    Ok(spawn_blocking(move || Consensus::start(config)).await??)
 }
 
 #[cfg(test)]

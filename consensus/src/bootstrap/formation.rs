@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::discovery::{ask, CALL_TIMEOUT};
 use super::holder::{Holder, HOLDER_ID};
 use crate::identity::{Newcomer, Plan};
+use crate::tasks::spawn;
 use crate::transport::callers::Callers;
 use crate::transport::hello::{self, FormAnswer, FormCall, Greeting, HelloAnswer, Refusal};
 use crate::transport::link::Link;
@@ -73,7 +74,7 @@ impl ClusterBootstrap {
     pub fn tell_founders(&self, plan: &Plan) {
         for founder in plan.founders.iter().filter(|founder| founder.instance != self.me.instance) {
             let (link, raft, plan) = (self.link.clone(), founder.addr.raft.clone(), plan.clone());
-            tokio::spawn(async move {
+            spawn(async move {
                 if let Err(reason) = ask(CALL_TIMEOUT, &link, &raft, FormCall::Begun(plan)).await {
                     log::debug!("{raft} was not told about the new cluster: {reason}");
                 }

@@ -6,7 +6,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use tokio::task::spawn_blocking;
 use vaultdb_kv::{failpoint, unix_ms};
 use vaultdb_storage::{
     remove, Damage, DamageKind, DiskLog, EntryFate, IntactLog, LogOptions, Snapshot, StateFiles,
@@ -25,6 +24,7 @@ use crate::repair::journal::{Journal, REPAIRS_MAX};
 use crate::repair::quarantine;
 use crate::snapshot::fetch::fetch_offer;
 use crate::snapshot::room::with_margin;
+use crate::tasks::spawn_blocking;
 use crate::transport::connection::CallError;
 use crate::{migration, wal_dir, LogPayload, NodeOptions};
 

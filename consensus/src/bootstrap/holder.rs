@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use tokio::sync::OnceCell;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use vaultdb_kv::{version, NodeId};
 use vaultdb_storage::{Snapshot, StateFiles, StateMachine, StorageError, StoreOptions};
 
 use crate::identity::Member;
 use crate::snapshot::send::{lost, read, ChunkRange, STEP_MAX};
+use crate::tasks::spawn_blocking;
 use crate::transport::connection::CallError;
 use crate::transport::hello::{self, Hello, HelloAnswer};
 use crate::transport::link::Link;

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use log::Level;
-use tokio::task::{spawn_blocking, JoinHandle};
 use tokio::time::{sleep, timeout};
 use vaultdb_client::{ErrorKind, JoinRequest};
 use vaultdb_kv::NodeId;
@@ -30,6 +29,7 @@ use crate::offline::Survivor;
 use crate::options::NodeMode;
 use crate::other_clusters::OtherClusters;
 use crate::repair::quarantine::{self, Reason, QUARANTINED};
+use crate::tasks::{spawn_blocking, BlockingTask};
 use crate::transport::hello::{FormAnswer, FormCall, JoinRefusal, PeerJoin};
 use crate::transport::link::Link;
 use crate::transport::Accept;
@@ -113,7 +113,7 @@ struct Start<'a> {
     given_peers: Vec<String>,
     formation: Arc<ClusterBootstrap>,
     port: Port,
-    opening: Option<JoinHandle<Result<Stores, StartError>>>,
+    opening: Option<BlockingTask<Result<Stores, StartError>>>,
     unchanged_since: Instant,
     conflict_since: Option<Instant>,
     need: Option<Need>,

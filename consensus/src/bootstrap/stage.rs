@@ -8,7 +8,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio::task::spawn_blocking;
 use vaultdb_kv::{failpoint, Command, MemberAddr};
 use vaultdb_storage::{create_dir, remove, sync, LogId, Op, StateMachine, StorageError};
 
@@ -23,6 +22,7 @@ use crate::log_entry::{self, MembershipRecord, PeerNode};
 use crate::offline::begin_log;
 use crate::options::NodeOptions;
 use crate::snapshot::fetch::fetch_offer;
+use crate::tasks::spawn_blocking;
 use crate::transport::connection::CallError;
 
 const STAGE: &str = "restoring";

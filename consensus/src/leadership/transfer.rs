@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::leader_call::{run_on_leader, NotDone};
 use crate::raft::type_config::index_of;
 use crate::site::Rank;
+use crate::tasks::spawn_on;
 use crate::transport::message::{Request, Response};
 
 /// How long a leader whose successor failed stops its heartbeats at a time, in election timeouts.
@@ -146,7 +147,7 @@ pub(super) async fn begin_transfer(context: &Context, target: NodeId) -> Result<
     // This comes first, because the caller may be cancelled at any await.
     let (raft, limit) = (context.raft.clone(), context.timing.election_timeout_max());
     let set_heartbeats = move |are_on| raft.runtime_config().heartbeat(are_on);
-    context.runtime.spawn(ensure_election(set_heartbeats, context.leadership.subscribe(), limit));
+    spawn_on(&context.runtime, ensure_election(set_heartbeats, context.leadership.subscribe(), limit));
     context.raft.trigger().transfer_leader(target).await.map_err(|_| AdminError::Unavailable)
 }
 

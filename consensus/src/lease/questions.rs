@@ -11,6 +11,7 @@ use vaultdb_storage::StateMachine;
 use super::keeper::LeaseKeeper;
 use crate::context::Context;
 use crate::read_index::batches::{serve_batches, Batching};
+use crate::tasks::spawn;
 use crate::transport::message::{KeepAliveRequest, KeepAliveResponse, Request, Response};
 
 const WAITING_MAX: usize = 65_536;
@@ -34,9 +35,7 @@ impl KeepAliveSender {
     pub fn spawn(context: Arc<Context>, keeper: Arc<LeaseKeeper>) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let store = context.store.clone();
-        tokio::spawn(serve_batches(waiting, MESSAGES, move |batch| {
-            serve(context.clone(), keeper.clone(), batch)
-        }));
+        spawn(serve_batches(waiting, MESSAGES, move |batch| serve(context.clone(), keeper.clone(), batch)));
         Self { queue, places: Semaphore::new(WAITING_MAX), store }
     }
 

@@ -16,6 +16,7 @@ use crate::cluster_id::{is_younger, was_founded};
 use crate::context::Context;
 use crate::options::NodeMode;
 use crate::other_clusters::OtherClusters;
+use crate::tasks::spawn_blocking;
 use crate::transport::callers::Callers;
 use crate::transport::foreign_calls::{ForeignCaller, ForeignCalls};
 use crate::transport::hello::Hello;
@@ -190,7 +191,7 @@ impl StandingWatch {
         }
         if let Some(dir) = self.data_dir.clone() {
             let new = new.clone();
-            if let Ok(Err(e)) = tokio::task::spawn_blocking(move || new.save(&dir)).await {
+            if let Ok(Err(e)) = spawn_blocking(move || new.save(&dir)).await {
                 log::warn!("cannot record why this node must not serve: {e}");
             }
         }

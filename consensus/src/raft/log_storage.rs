@@ -14,7 +14,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use vaultdb_kv::failpoint;
 use vaultdb_storage::log::{LogStore, Payload};
 use vaultdb_storage::{DamageKind, LogId, StateMachine, Vote};
@@ -24,6 +24,7 @@ use super::type_config::{
     log_id, raft_log_id, raft_vote, vote, Entry, EntryPayload, RaftLogId, RaftVote, TypeConfig,
 };
 use crate::log_entry::{LogPayload, SharedCommand};
+use crate::tasks::spawn_blocking;
 use crate::write_latency::{Stage, Stages};
 
 /// Most bytes of entries in one append request or one step of replay.

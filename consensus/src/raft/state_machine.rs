@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use vaultdb_kv::failpoint;
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{AppliedState, LogId, Op, Snapshot, StateMachine, StorageError};
@@ -22,6 +22,7 @@ use super::type_config::{
 };
 use crate::log_entry::LogPayload;
 use crate::snapshot::transfers::Transfers;
+use crate::tasks::spawn_blocking;
 use crate::write_latency::Stages;
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;

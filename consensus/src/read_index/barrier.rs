@@ -16,6 +16,7 @@ use vaultdb_storage::StateMachine;
 use super::batches::{serve_batches, Batching, ROUNDS};
 use super::confirmation::ReadIndex;
 use crate::context::Context;
+use crate::tasks::spawn;
 use crate::transport::message::ReadOnlyOption;
 
 /// Reads that may wait for each kind of proof.
@@ -77,7 +78,7 @@ impl ReadBarrier {
             let rounds =
                 Arc::new(Rounds { context, read_index, last_round, option, has_its_place: false.into() });
             let serve = move |waiters| rounds.clone().serve(waiters);
-            tokio::spawn(serve_batches(queue, batching, serve));
+            spawn(serve_batches(queue, batching, serve));
             waiters
         };
         Self {

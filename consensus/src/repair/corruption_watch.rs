@@ -12,6 +12,7 @@ use vaultdb_storage::StateMachine;
 
 use super::journal::Journal;
 use crate::context::Context;
+use crate::tasks::spawn_blocking;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long writing the mark may take. Without it, the next start finds the corruption again.
@@ -38,7 +39,7 @@ pub async fn mark_corruption(store: &StateMachine, data_dir: Option<&Path>) -> O
     let damage = store.damage()?;
     if let Some(dir) = data_dir {
         let (dir, noted) = (dir.to_owned(), damage.clone());
-        let marked = tokio::task::spawn_blocking(move || Journal::note_damage(&dir, noted));
+        let marked = spawn_blocking(move || Journal::note_damage(&dir, noted));
         match timeout(MARK_MAX, marked).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(e))) => log::error!("{e}"),

@@ -10,6 +10,7 @@ use super::quarantine::{self, Phase};
 use super::scrub::Integrity;
 use crate::context::Context;
 use crate::membership::quorum::voters_in_force;
+use crate::tasks::spawn_blocking;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -27,7 +28,7 @@ pub async fn watch_rebuild(context: Arc<Context>, integrity: Arc<Integrity>, dat
     if context.store.damage().is_some() {
         return;
     }
-    let noted = tokio::task::spawn_blocking(move || quarantine::over(&data_dir)).await;
+    let noted = spawn_blocking(move || quarantine::over(&data_dir)).await;
     if let Ok(Err(e)) = noted {
         log::warn!("cannot record that the rebuild is complete: {e}");
     }

@@ -17,6 +17,7 @@ use crate::identity::{Identity, IdentityError};
 use crate::log_entry::LogPayload;
 use crate::options::ScrubOptions;
 use crate::snapshot::rate_limit::RateLimit;
+use crate::tasks::spawn_blocking;
 
 /// Longest wait before the first verification, in milliseconds.
 const FIRST_SCRUB_MS_MAX: u64 = 60_000;
@@ -89,7 +90,7 @@ impl Scrubber {
                 disk: scrubber.disk.clone(),
             };
             let running = scrubber.clone();
-            match tokio::task::spawn_blocking(move || running.verify_all(&mut pace)).await {
+            match spawn_blocking(move || running.verify_all(&mut pace)).await {
                 Ok(Ok(true)) => {
                     let mut status = integrity.0.lock();
                     (status.last_scrub_ms, status.failed_scrub) = (Some(unix_ms()), None);

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use futures::{stream, StreamExt};
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, sleep_until, timeout};
 use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::{Snapshot, SnapshotMeta, StateMachine, StorageError};
 
 use super::send::{lost, missing_chunks, read, verify, ChunkRange, SendLimit, STEP_MAX};
+use crate::tasks::spawn_blocking;
 use crate::transport::connection::{answer_within, CallError, PeerConnection};
 use crate::transport::message::{
     Request, Response, SnapshotChunk, SNAPSHOT_CHUNKS_MAX, SNAPSHOT_CHUNK_BYTES,

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use vaultdb_kv::{failpoint, DiskBudget};
 use vaultdb_storage::{is_disk_full, LogId, Snapshot, SnapshotReceiver, StateMachine, Vote};
 
 use super::room::make_room;
 use super::transfers::{Transfer, Transfers};
+use crate::tasks::spawn_blocking;
 use crate::transport::message::{SnapshotBegin, SnapshotChunk};
 use crate::transport::peer_table::PeerTable;
 use crate::transport::server::Caller;

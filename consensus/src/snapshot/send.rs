@@ -12,6 +12,7 @@ use vaultdb_storage::{Snapshot, SnapshotMeta, StateMachine, Vote};
 
 use super::rate_limit::RateLimit;
 use super::transfers::{Progress, Transfer};
+use crate::tasks::spawn_blocking;
 use crate::transport::connection::{answer_within, CallError, PeerConnection};
 use crate::transport::message::{
     Request, Response, SnapshotChunk, SNAPSHOT_CHUNKS_MAX, SNAPSHOT_CHUNK_BYTES,
@@ -75,10 +76,7 @@ pub fn lost(reason: impl ToString) -> CallError {
 
 /// Must succeed before a snapshot leaves this node. It reads the files only the first time, and after a doubt.
 pub async fn verify(store: Arc<StateMachine>, snapshot: Snapshot) -> Result<(), CallError> {
-    tokio::task::spawn_blocking(move || store.verify_own_snapshot(&snapshot))
-        .await
-        .map_err(lost)?
-        .map_err(lost)
+    spawn_blocking(move || store.verify_own_snapshot(&snapshot)).await.map_err(lost)?.map_err(lost)
 }
 
 /// Sends what the peer has not `received` yet. Returns the peer's vote once the peer has installed it. After an error, the
@@ -157,7 +155,7 @@ pub async fn read(snapshot: Snapshot, range: ChunkRange) -> Result<SnapshotChunk
         let data = if failpoint::is_on("snapshot-damaged") { flip_bit(&data) } else { data };
         Ok(SnapshotChunk { file: u32::try_from(file).map_err(lost)?, offset, data, crc32 })
     };
-    tokio::task::spawn_blocking(read).await.map_err(lost)?
+    spawn_blocking(read).await.map_err(lost)?
 }
 
 fn flip_bit(data: &Bytes) -> Bytes {

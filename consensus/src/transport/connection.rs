@@ -24,6 +24,7 @@ use super::message::{self, Reader, Request, Response, Writer};
 use super::peer_table::PeerTable;
 use super::peer_traffic::PeerTraffic;
 use super::tcp::{Connection, Dial};
+use crate::tasks::spawn_on;
 
 /// Requests that may wait to be sent.
 const QUEUE_MAX: usize = 4096;
@@ -100,7 +101,7 @@ impl PeerConnection {
         let (to, faults) = (route.hello.to, route.faults.clone());
         let traffic = route.peers.traffic(to);
         let task = ConnectionTask { dialler, route, traffic, queue, delayed: None, out: Vec::new() };
-        runtime.spawn(task.run());
+        spawn_on(runtime, task.run());
         PeerConnection { calls, to, faults }
     }
 
