@@ -299,11 +299,17 @@ impl Client {
         }
         let request = head.method(method).body(Full::new(body));
         let request = request.map_err(|e| ErrorKind::Unreachable(format!("invalid request: {e}")))?;
-        let response = self.http.request(request).await?;
+        let response = self.dispatch(request).await?;
         if let Some((slot, named)) = answered_by.zip(Named::from_headers(response.headers())) {
             slot.get_or_init(|| named);
         }
         Ok(response)
+    }
+
+    /// The body of an async function is compiled in every crate that awaits it. This plain function keeps hyper's client in one.
+    #[inline(never)]
+    fn dispatch(&self, request: hyper::Request<Full<Bytes>>) -> legacy::ResponseFuture {
+        self.http.request(request)
     }
 }
 

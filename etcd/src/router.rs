@@ -2,6 +2,7 @@
 //!
 //! Invariant: a request without a token is refused before it takes a place.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -267,6 +268,12 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
 }
 
 async fn read<T: Message>(call: &Call, body: RequestBody, permit: Option<&Permit>) -> Result<T, Error> {
+    let bytes = receive(call, body, permit).await?;
+    call.wire.decode(&prepare_decoding(call, &bytes, permit)?)
+}
+
+/// Receives the whole body. This function is not generic, so it is compiled once instead of for each type of request.
+async fn receive(call: &Call, body: RequestBody, permit: Option<&Permit>) -> Result<Vec<u8>, Error> {
     let Limits { value_bytes_max, txn_list_max } = call.worker.shared.options.limits;
     let payload = value_bytes_max.max(BATCH_BYTES_MAX);
     let envelope = ENVELOPE_BYTES_MAX.max(txn_parts_max(txn_list_max) * PART_ENVELOPE_BYTES);
@@ -289,13 +296,23 @@ async fn read<T: Message>(call: &Call, body: RequestBody, permit: Option<&Permit
         room.await.map_err(|_| Error::TOO_MANY_REQUESTS)?;
     }
     call.recheck_token().await?;
+    Ok(bytes)
+}
+
+/// Converts JSON to UTF-8, and reserves the memory that a decoded transaction needs.
+fn prepare_decoding<'a>(
+    call: &Call,
+    bytes: &'a [u8],
+    permit: Option<&Permit>,
+) -> Result<Cow<'a, [u8]>, Error> {
+    let txn_list_max = call.worker.shared.options.limits.txn_list_max;
     let bytes = match call.wire {
-        Wire::Json => text::to_utf8(&bytes).map_err(Error::invalid)?,
-        Wire::Grpc => bytes[..].into(),
+        Wire::Json => text::to_utf8(bytes).map_err(Error::invalid)?,
+        Wire::Grpc => bytes.into(),
     };
     if call.method == Method::Txn {
         let decoded_bytes = kv::check_txn_parts(call.wire, &bytes, txn_parts_max(txn_list_max))?;
         permit.map_or(Ok(()), |permit| permit.reserve_body(decoded_bytes))?;
     }
-    call.wire.decode(&bytes)
+    Ok(bytes)
 }

@@ -12,6 +12,7 @@ use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
 use actix_web::http::header::{HeaderName, HeaderValue, CONTENT_TYPE};
 use actix_web::http::{ConnectionType, StatusCode, Version};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
+use futures::future::{ready, LocalBoxFuture};
 use futures::FutureExt;
 use vaultdb_actors::{fairness, WorkerHandle};
 use vaultdb_edge::Caller;
@@ -40,6 +41,10 @@ use crate::response::reply::{CommonHeaders, Media, Reply};
 use crate::route::{Flag, Route, Verb};
 use crate::slow_log::Timing;
 use crate::worker::{no_such_route, Call, Shared, Worker};
+
+/// The handler of a less frequent route. Without the box, the future of every request would be as large as that of the largest
+/// handler, and the compiler would optimize all handlers as one huge function.
+type BoxedHandler<'a> = LocalBoxFuture<'a, Result<Reply, Problem>>;
 
 pub(crate) struct Router {
     worker: Rc<Worker>,
@@ -164,47 +169,46 @@ impl Router {
         match call.route {
             Route::Kv => keys::get_value(&self.worker, call).await,
             Route::Key => keys::get_json(&self.worker, call).await,
-            // Boxed, or the future of every request would be as large as the largest of these.
-            _ => Box::pin(self.read_other(call)).await,
+            _ => self.read_other(call).await,
         }
     }
 
-    async fn read_other(&self, call: Call<'_>) -> Result<Reply, Problem> {
+    fn read_other<'a>(&'a self, call: Call<'a>) -> BoxedHandler<'a> {
         let worker = &self.worker;
         match call.route {
-            Route::List => list::list(worker, call).await,
-            Route::Snapshot => backup::backup(worker, call).await,
-            Route::Writes => early_ack::outcome(worker, call).await,
-            Route::Watch => watch::watch(worker, call).await,
-            Route::Diff => history::diff(worker, call).await,
-            Route::History => key_history::key_history(worker, call).await,
-            Route::Log => change_log::change_log(worker, call).await,
-            Route::Search => list::search(worker, call).await,
-            Route::Usage => usage::usage(worker, call).await,
-            Route::Leases => leases::list(worker, call).await,
-            Route::Lease => leases::get(worker, call).await,
-            Route::Lock => locks::get(worker, call).await,
-            Route::Status => Ok(members::status(worker, call).await),
-            Route::Members => members::members(worker, call).await,
-            Route::Follow => follow::status(worker, call),
-            Route::Livez => health::livez(worker, call).await,
-            Route::Readyz => health::readyz(worker, call).await,
-            Route::Metrics => Ok(metrics::metrics(worker, call.caller).await),
-            Route::Events => events::events(worker, call),
-            Route::Observation => node_report::report(worker, &self.history, call).await,
-            Route::Cluster => cluster::cluster(worker, &self.history, &self.hub, call).await,
-            Route::OpenApi => Ok(openapi::document()),
-            Route::Home => Ok(page::page(&worker.shared.options)),
-            Route::Faults => faults::list(worker, call),
-            Route::MemberFaults => faults::forward(worker, call, Payload::None).await,
-            Route::Config => settings::list(worker, call).await,
-            Route::Quotas => quotas::list(worker, call).await,
-            Route::Tokens => tokens::list(worker, call).await,
-            Route::Users | Route::Roles => users::list(worker, call).await,
-            Route::User => users::user(worker, call).await,
-            Route::Role => users::role(worker, call).await,
-            Route::ClusterSecret => tokens::cluster_secret(worker),
-            _ => Err(self.refuse(call.route, call.http)),
+            Route::List => list::list(worker, call).boxed_local(),
+            Route::Snapshot => backup::backup(worker, call).boxed_local(),
+            Route::Writes => early_ack::outcome(worker, call).boxed_local(),
+            Route::Watch => watch::watch(worker, call).boxed_local(),
+            Route::Diff => history::diff(worker, call).boxed_local(),
+            Route::History => key_history::key_history(worker, call).boxed_local(),
+            Route::Log => change_log::change_log(worker, call).boxed_local(),
+            Route::Search => list::search(worker, call).boxed_local(),
+            Route::Usage => usage::usage(worker, call).boxed_local(),
+            Route::Leases => leases::list(worker, call).boxed_local(),
+            Route::Lease => leases::get(worker, call).boxed_local(),
+            Route::Lock => locks::get(worker, call).boxed_local(),
+            Route::Status => async move { Ok(members::status(worker, call).await) }.boxed_local(),
+            Route::Members => members::members(worker, call).boxed_local(),
+            Route::Follow => ready(follow::status(worker, call)).boxed_local(),
+            Route::Livez => health::livez(worker, call).boxed_local(),
+            Route::Readyz => health::readyz(worker, call).boxed_local(),
+            Route::Metrics => async move { Ok(metrics::metrics(worker, call.caller).await) }.boxed_local(),
+            Route::Events => ready(events::events(worker, call)).boxed_local(),
+            Route::Observation => node_report::report(worker, &self.history, call).boxed_local(),
+            Route::Cluster => cluster::cluster(worker, &self.history, &self.hub, call).boxed_local(),
+            Route::OpenApi => ready(Ok(openapi::document())).boxed_local(),
+            Route::Home => ready(Ok(page::page(&worker.shared.options))).boxed_local(),
+            Route::Faults => ready(faults::list(worker, call)).boxed_local(),
+            Route::MemberFaults => faults::forward(worker, call, Payload::None).boxed_local(),
+            Route::Config => settings::list(worker, call).boxed_local(),
+            Route::Quotas => quotas::list(worker, call).boxed_local(),
+            Route::Tokens => tokens::list(worker, call).boxed_local(),
+            Route::Users | Route::Roles => users::list(worker, call).boxed_local(),
+            Route::User => users::user(worker, call).boxed_local(),
+            Route::Role => users::role(worker, call).boxed_local(),
+            Route::ClusterSecret => ready(tokens::cluster_secret(worker)).boxed_local(),
+            _ => ready(Err(self.refuse(call.route, call.http))).boxed_local(),
         }
     }
 
@@ -214,46 +218,58 @@ impl Router {
             (Route::Keys, Verb::Post) => WriteKind::SetPairs,
             (Route::Kv, Verb::Delete) => WriteKind::Delete,
             (Route::Key, Verb::Delete) => WriteKind::DeleteText,
-            _ => return Box::pin(self.change_other(call, payload)).await,
+            _ => return self.change_other(call, payload).await,
         };
         keys::write(&self.worker, call, payload, kind).await.map_err(Problem::of_write)
     }
 
     async fn change_other(&self, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
         let worker = &self.worker;
-        let changed = match (call.route, call.verb) {
-            (Route::List, Verb::Delete) => txn::run(worker, call, payload, TxnKind::DeletePrefix).await,
-            (Route::Txn, Verb::Post) => txn::run(worker, call, payload, TxnKind::InBody).await,
-            (Route::Incr, Verb::Post) => txn::run(worker, call, payload, TxnKind::Increment).await,
-            (Route::Copy | Route::Move, Verb::Post) => copy::copy(worker, call, payload).await,
-            (Route::Undo, Verb::Post) => undo::undo(worker, call, payload).await,
-            (Route::Leases, Verb::Post) => leases::grant(worker, call, payload).await,
-            (Route::Lease, Verb::Delete) => without_body(payload, leases::revoke(worker, call)).await,
-            (Route::KeepAlive, Verb::Post) => without_body(payload, leases::keep_alive(worker, call)).await,
-            (Route::Lock, Verb::Post) => locks::acquire(worker, call, payload).await,
-            (Route::Lock, Verb::Delete) => without_body(payload, locks::release(worker, call)).await,
-            (Route::Compact, Verb::Post) => history::compact(worker, call, payload).await,
-            (Route::Join, Verb::Post) => members::join(worker, call, payload).await,
-            (Route::Leader, Verb::Post) => members::transfer_leader(worker, call, payload).await,
-            (Route::Member, Verb::Delete) => members::remove(worker, call, payload).await,
-            (Route::Promote, Verb::Post) => members::promote(worker, call, payload).await,
-            (Route::Follow, Verb::Post) => follow::start(worker, call, payload).await,
-            (Route::Follow, Verb::Delete) => follow::stop(worker, call, payload).await,
-            (Route::FollowPromote, Verb::Post) => follow::promote(worker, call, payload).await,
-            (Route::MemberFaults, Verb::Post | Verb::Delete) => faults::forward(worker, call, payload).await,
-            (Route::Config, Verb::Post) => settings::change(worker, call, payload).await,
-            (Route::Quotas, Verb::Put | Verb::Delete) => quotas::change(worker, call, payload).await,
-            (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).await,
-            (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).await,
-            _ if call.route.has(Flag::Users) => users::change(worker, call, payload).await,
+        let change: BoxedHandler<'_> = match (call.route, call.verb) {
+            (Route::List, Verb::Delete) => {
+                txn::run(worker, call, payload, TxnKind::DeletePrefix).boxed_local()
+            }
+            (Route::Txn, Verb::Post) => txn::run(worker, call, payload, TxnKind::InBody).boxed_local(),
+            (Route::Incr, Verb::Post) => txn::run(worker, call, payload, TxnKind::Increment).boxed_local(),
+            (Route::Copy | Route::Move, Verb::Post) => copy::copy(worker, call, payload).boxed_local(),
+            (Route::Undo, Verb::Post) => undo::undo(worker, call, payload).boxed_local(),
+            (Route::Leases, Verb::Post) => leases::grant(worker, call, payload).boxed_local(),
+            (Route::Lease, Verb::Delete) => without_body(payload, leases::revoke(worker, call)).boxed_local(),
+            (Route::KeepAlive, Verb::Post) => {
+                without_body(payload, leases::keep_alive(worker, call)).boxed_local()
+            }
+            (Route::Lock, Verb::Post) => locks::acquire(worker, call, payload).boxed_local(),
+            (Route::Lock, Verb::Delete) => without_body(payload, locks::release(worker, call)).boxed_local(),
+            (Route::Compact, Verb::Post) => history::compact(worker, call, payload).boxed_local(),
+            (Route::Join, Verb::Post) => members::join(worker, call, payload).boxed_local(),
+            (Route::Leader, Verb::Post) => members::transfer_leader(worker, call, payload).boxed_local(),
+            (Route::Member, Verb::Delete) => members::remove(worker, call, payload).boxed_local(),
+            (Route::Promote, Verb::Post) => members::promote(worker, call, payload).boxed_local(),
+            (Route::Follow, Verb::Post) => follow::start(worker, call, payload).boxed_local(),
+            (Route::Follow, Verb::Delete) => follow::stop(worker, call, payload).boxed_local(),
+            (Route::FollowPromote, Verb::Post) => follow::promote(worker, call, payload).boxed_local(),
+            (Route::MemberFaults, Verb::Post | Verb::Delete) => {
+                faults::forward(worker, call, payload).boxed_local()
+            }
+            (Route::Config, Verb::Post) => settings::change(worker, call, payload).boxed_local(),
+            (Route::Quotas, Verb::Put | Verb::Delete) => quotas::change(worker, call, payload).boxed_local(),
+            (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).boxed_local(),
+            (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).boxed_local(),
+            _ if call.route.has(Flag::Users) => users::change(worker, call, payload).boxed_local(),
             // Signing in and faults are not writes: their errors have no `applied`.
-            (Route::Sessions, Verb::Post) => return users::sign_in(worker, call, payload).await,
-            (Route::Faults, Verb::Post) => return faults::inject(worker, call, payload).await,
-            (Route::Faults, Verb::Delete) => return faults::clear_all(worker, call, payload).await,
-            (Route::Fault, Verb::Delete) => return faults::clear_one(worker, call, payload).await,
+            (Route::Sessions, Verb::Post) => {
+                return users::sign_in(worker, call, payload).boxed_local().await
+            }
+            (Route::Faults, Verb::Post) => return faults::inject(worker, call, payload).boxed_local().await,
+            (Route::Faults, Verb::Delete) => {
+                return faults::clear_all(worker, call, payload).boxed_local().await
+            }
+            (Route::Fault, Verb::Delete) => {
+                return faults::clear_one(worker, call, payload).boxed_local().await
+            }
             _ => return Err(self.refuse(call.route, call.http)),
         };
-        changed.map_err(Problem::of_write)
+        change.await.map_err(Problem::of_write)
     }
 
     /// Clients take a 429 for "not applied", so it must not replace the answer to a write.
