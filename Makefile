@@ -31,6 +31,7 @@ build-pgo: ## Build target/pgo/vaultdb with profile-guided optimization, as for 
 
 .PHONY: build-dev
 build-dev: install-deps
+	@[ -e "$(BINARY)" ] || echo "The first build takes up to 22 minutes on two cores. Later builds compile only what has changed."
 	@cargo build --locked --bin vaultdb
 
 .PHONY: run
@@ -117,7 +118,7 @@ pods-test: $(if $(VAULTDB_BINARY),,build-dev) ## Run all tests with real kubelet
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004
 	@images="$$(docker images --quiet "$${COMPOSE_IMAGE:-vaultdb:local}")" && if [ -z "$$images" ]; then \
-		echo "The first build of the image takes about 20 minutes on two cores. Later builds reuse its dependencies."; fi
+		echo "The first build of the image can take half an hour on two cores. Later builds reuse its dependencies."; fi
 	@$(COMPOSE) up -d --build
 
 .PHONY: compose-down
