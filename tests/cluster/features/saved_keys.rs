@@ -5,10 +5,9 @@ use std::io::Write;
 
 use serde_json::Value;
 
-use super::archive_commands::{
-    archive, prepare, put_archived, recipient, start_archiving, wait_archived, KEY_FILE,
-};
+use super::archive_commands::{archive, prepare, put_archived, recipient, start_archiving, wait_archived};
 use crate::support::commands::{client, fails, input, output_of, succeeds, Running};
+use crate::support::frozen::KEY_FILE;
 use crate::support::{Cluster, Plan};
 
 fn refused(cluster: &Cluster, line: &str, named: &[&str]) {
