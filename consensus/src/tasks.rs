@@ -53,6 +53,7 @@ impl<T: 'static> Future for BlockingTask<T> {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use tokio::sync::oneshot;
 
