@@ -145,7 +145,7 @@ impl Queue {
             let fits = |next: &QueuedWrite| batch.is_empty() || cost + next.write.cost <= BATCH_COST_MAX;
             let Some(queued) = waiting.pop_if(fits) else { break };
             let is_first_attempt = !queued.write.was_refused();
-            if now >= queued.write.deadline {
+            if queued.write.has_expired(now) {
                 self.answer_expired(queued);
             } else if queued.write.mark_sent() {
                 if is_first_attempt {
@@ -169,7 +169,7 @@ impl Queue {
 
     /// Removes expired and abandoned writes while nothing can be sent.
     pub fn sweep(&self, now: Instant) {
-        let is_over = |queued: &QueuedWrite| now >= queued.write.deadline || queued.write.is_abandoned();
+        let is_over = |queued: &QueuedWrite| queued.write.has_expired(now) || queued.write.is_abandoned();
         let over = self.waiting.borrow_mut().remove_all(is_over);
         for queued in over {
             self.answer_expired(queued);

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, Notify};
@@ -30,6 +30,9 @@ const ABANDONED: u8 = 3;
 
 /// Memory that a queued write takes beside its keys and values, in bytes.
 const OVERHEAD_BYTES: usize = 128;
+
+/// A refused write is sent again only if this much time is left, or a quarter of its timeout if that is less.
+const RETRY_MARGIN_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
@@ -86,6 +89,19 @@ impl PendingWrite {
 
     pub fn was_refused(&self) -> bool {
         self.state.load(Ordering::Acquire) == REFUSED
+    }
+
+    /// Whether it is too late to send the write.
+    ///
+    /// A refused write expires before its deadline. It is certainly not applied, but an attempt that is still on its way at the
+    /// deadline would make its outcome unknown.
+    pub fn has_expired(&self, now: Instant) -> bool {
+        if !self.was_refused() {
+            return now >= self.deadline;
+        }
+        let timeout = self.deadline.saturating_duration_since(self.arrived);
+        let margin = RETRY_MARGIN_MAX.min(timeout / 4);
+        now + margin >= self.deadline
     }
 
     pub fn is_abandoned(&self) -> bool {
@@ -192,5 +208,21 @@ mod tests {
         let (write, ticket) = pending();
         drop(ticket);
         assert!(!write.mark_sent(), "the caller went away");
+    }
+
+    #[test]
+    fn a_refused_write_is_not_sent_again_just_before_its_deadline() {
+        let ms = Duration::from_millis;
+        for (timeout, margin) in [(ms(40), ms(10)), (ms(500), ms(125)), (ms(60_000), ms(250))] {
+            let mut write = PendingWrite::new(Command::Set { pairs: vec![] }, Ack::Majority, Instant::now());
+            let deadline = write.arrived + timeout;
+            Arc::get_mut(&mut write).expect("nobody else has it").deadline = deadline;
+            assert!(!write.has_expired(deadline - ms(1)), "the first attempt has all the time");
+            assert!(write.has_expired(deadline));
+
+            assert!(write.mark_sent() && write.mark_refused());
+            assert!(!write.has_expired(deadline - margin - ms(1)));
+            assert!(write.has_expired(deadline - margin));
+        }
     }
 }
