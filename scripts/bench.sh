@@ -79,8 +79,8 @@ build_commit() {
 case "$name" in
 cost)
     scripts/install-deps.sh --cost >&2
-    cargo build --locked --quiet --workspace --bin sim
-    PYTHONPATH=scripts/lib exec python3 -B bench/suites/cost.py --sim "$target/debug/sim" --data "$target/bench/cost" "$@"
+    cargo build --profile sim --locked --quiet -p vaultdb-sim
+    PYTHONPATH=scripts/lib exec python3 -B bench/suites/cost.py --sim "$target/sim/sim" --data "$target/bench/cost" "$@"
     ;;
 log)
     scripts/install-deps.sh >&2

@@ -66,7 +66,7 @@ find_missing() {
             # rocksdb-cxx.sh prefers it to g++.
             have clang++ || optional+=" clang"
         fi
-        # With it, all profiles and checkouts share one compilation of RocksDB, which takes three to five minutes on one core.
+        # With it, checkouts and profiles with the same optimization share one compilation of RocksDB, which takes minutes.
         have ccache || optional+=" ccache"
         ;;
     python)

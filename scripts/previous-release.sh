@@ -21,12 +21,14 @@ source="$directory/source"
 rm -rf "$source"
 mkdir -p "$source"
 git archive "$commit" | tar -x -C "$source"
-# With the build directory and the profile of this tree, it reuses the dependencies that both have. Its own crates are not
-# incremental, so they never take the place of ours.
-sed -n '/^\[profile\.dev\]/,/^\[profile\.release\]/p' Cargo.toml >"$source/profile.toml"
-# These take most of the time to optimize, and an upgrade test has little load.
-printf '[profile.dev.package.vaultdb-%s]\nopt-level = 0\n' consensus actors web etcd >>"$source/profile.toml"
-CARGO_BUILD_BUILD_DIR="$(realpath "$target")" CARGO_INCREMENTAL=0 cargo build --locked --bin vaultdb --config "$source/profile.toml" \
+# With the build directory and the profile of this tree, it reuses the dependencies that both have.
+{
+    git show "$commit:Cargo.toml" | awk '/^\[/ { is_dev = /^\[profile\.dev/ } !is_dev'
+    # The crates that are left out take most of the time to optimize, and an upgrade test has little load.
+    awk '/^\[/ { is_dev = /^\[profile\.dev/ } is_dev && !/^vaultdb-(consensus|actors|web)\.opt-level/' Cargo.toml
+} >"$source/Cargo.toml"
+# Its own crates all depend on vaultdb-kv. With another setting for that one, they never take the place of ours.
+CARGO_BUILD_BUILD_DIR="$(realpath "$target")" cargo build --locked --bin vaultdb --config profile.dev.package.vaultdb-kv.codegen-units=3 \
     --manifest-path "$source/Cargo.toml" --target-dir "$source/target" >&2
 cp "$source/target/debug/vaultdb" "$directory/vaultdb"
 rm -rf "$source"

@@ -10,8 +10,11 @@ cd "$(dirname "$0")/.."
 # background, until the next `collect`.
 
 tier_test() {
-    always build            60 with_crate_tests cargo test --locked --no-run --test cluster_core
-    step   crates           20 with_crate_tests cargo_test
+    always build            60 with_programs_except 'cluster|start_model' cargo test --locked --no-run
+    # Most tests wait for much of their time. Those of storage compute, so they get a lower priority and fill the gaps.
+    beside storage          20 nice -n 5 cargo test --locked --test storage
+    beside crates           12 with_programs_except 'cluster|start_model|cluster_core|storage|etcd_port|http' cargo_test
+    step   ports             8 cargo_test --test etcd_port --test http
     step   cluster-core     20 cargo_test --test cluster_core core::
 }
 
@@ -20,6 +23,7 @@ tier_test_more() {
     always build            60 cargo test --locked --no-run
     step   previous-release 40 scripts/previous-release.sh
     collect
+    beside cost-build       60 chrt --idle 0 cargo build --profile sim --locked -p vaultdb-sim
     step   format            5 cargo fmt --all --check
     step   script-lints     10 scripts/lint.sh
     step   script-tests      5 python_tests scripts/tests scripts/demo/tests tests/peer_suites
@@ -27,9 +31,10 @@ tier_test_more() {
     step   doc-tests        10 cargo_test --doc
     step   start-model      10 cargo_test --test start_model
     step   simulator        20 scripts/simulate.sh --fixed
-    step   cost             15 scripts/bench.sh cost
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
-    # This locks the build directory, so no step after it calls cargo.
+    collect
+    beside cost             15 nice scripts/bench.sh cost
+    # This locks the directory of the development build, so no step after it calls cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not release_0_5_0'
     step   operator         15 on_debug tests/operator/run.sh --sequences 6 --seed 1 --jobs 3
@@ -82,10 +87,10 @@ install_programs() {
 
 cargo_test() { cargo test --locked --no-fail-fast "$@"; }
 
-# with_crate_tests COMMAND...: adds the test programs that have no step of their own. Cargo has no flag to leave a program out.
-with_crate_tests() {
+# with_programs_except REGEX COMMAND...: adds all other test programs to the command. Cargo has no flag to leave a program out.
+with_programs_except() {
     programs="$(cargo metadata --no-deps --format-version 1 | grep -o '"kind":\["test"\][^}]*' | sed 's/.*"name":"\([^"]*\)".*/\1/')"
-    "$@" $(grep -vxE 'cluster|cluster_core|start_model' <<<"$programs" | sed 's/^/--test=/')
+    "${@:2}" $(grep -vxE "$1" <<<"$programs" | sed 's/^/--test=/')
 }
 
 # The functions that are left out are no tests: one writes the screenshots, and the others are child processes of tests.

@@ -1,33 +1,4 @@
-//! The `vaultdb` process: a node, or a command for nodes and their data.
-
-mod cluster_settings;
-mod commands;
-mod continuous_backup;
-mod data_dir_lock;
-mod escape;
-mod etcd_layout;
-mod etcd_mode;
-mod failure;
-mod hidden_args;
-mod home_paths;
-mod input_file;
-mod logging;
-mod memory;
-mod node;
-mod node_options;
-mod panics;
-mod parent_process;
-mod repeated_logs;
-mod security;
-mod servers;
-mod service_manager;
-mod stderr_queue;
-
-use std::io::Write;
-
-use commands::Command;
-use hidden_args::hide_tokens;
-use rustix::fs::Mode;
+//! The `vaultdb` program. Its code is in the library, which a release optimizes less than the final link: see scripts/rustc-levels.sh.
 
 // Allocation is a tenth of a leader's work under load, and mimalloc halves it. It also serves RocksDB, whose memory glibc
 // would not return to the system.
@@ -35,26 +6,5 @@ use rustix::fs::Mode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
-    if commands::programs::watchdog::serve() {
-        return;
-    }
-    memory::tune_allocator();
-    let result = Command::parse(std::env::args_os(), std::env::vars_os()).and_then(|command| {
-        if !command.has_etcd_flags() {
-            hide_tokens();
-        }
-        // Other users of the machine get no access to what the process writes. A user's program keeps the user's mask.
-        if !command.runs_user_program() {
-            rustix::process::umask(Mode::RWXG | Mode::RWXO);
-        }
-        command.run()
-    });
-    // Before the reason of a failure as well, for which a full queue has no room.
-    stderr_queue::drain();
-    let code = result.map_or_else(|failure| failure.report(), |()| 0);
-    stderr_queue::drain();
-    // Without exit handlers: a thread may still wait for a disk that hangs, and RocksDB's handlers abort the
-    // process if one uses it.
-    let _ = std::io::stdout().flush();
-    signal_hook::low_level::exit(code);
+    vaultdb::run();
 }

@@ -29,8 +29,6 @@ BUDGETS = Path(__file__).with_name("cost_budgets.json")
 TOLERANCE = 0.02
 WIDER_TOLERANCES = {"event": 0.05, "Kubernetes write": 0.05, "idle second": 0.05, "lone write, real processes": 0.15}
 SIMULATION_SECONDS_MAX = 900
-# openraft checks its whole state at each access, but only in a development build. That is not counted.
-VALIDATION = "<openraft::raft_state::RaftState<C> as validit::validate::Validate>::validate"
 NODES = 5
 LOAD_SECONDS = 5.0
 # A node starts more threads on more processors. The budgets of real processes are for this many.
@@ -42,7 +40,7 @@ PERF_NEEDS = "counting system calls needs perf, root and tracefs"
 
 def simulate(sim: str, seed: int, data: Path) -> Costs:
     """Leaves a profile of each operation in `data`, for callgrind_annotate."""
-    callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", f"--toggle-collect={VALIDATION}"]
+    callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--collect-atstart=no"]
     command = [*callgrind, f"--callgrind-out-file={data}/callgrind.out", sim, "cost", "--seed", str(seed), str(data / "nodes")]
     done = subprocess.run(command, capture_output=True, text=True, timeout=SIMULATION_SECONDS_MAX, check=False)
     shutil.rmtree(data / "nodes", ignore_errors=True)
