@@ -1,6 +1,10 @@
 #!/bin/sh
 # Wraps rustc for the crates of this workspace (.cargo/config.toml). It sets the optimization level of single targets, because a
 # profile of Cargo can only set that of a whole package.
+
+# The compiler spends less time in page faults if its allocator uses huge pages.
+if [ -d /sys/kernel/mm/transparent_hugepage ]; then export MALLOC_CONF="${MALLOC_CONF-thp:always}"; fi
+
 case " $* " in
 # This test computes for much longer than it compiles.
 *" --crate-name start_model "*) exec "$@" -C opt-level=2 ;;
