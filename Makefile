@@ -31,7 +31,7 @@ build-pgo: ## Build target/pgo/vaultdb with profile-guided optimization, as for 
 
 .PHONY: build-dev
 build-dev: install-deps
-	@[ -e "$(BINARY)" ] || echo "The first build takes up to 22 minutes on two cores. Later builds compile only what has changed."
+	@[ -e "$(BINARY)" ] || echo "The first build takes 5 to 12 minutes on two cores. Later builds compile only what has changed."
 	@cargo build --locked --bin vaultdb
 
 .PHONY: run
@@ -118,7 +118,7 @@ pods-test: $(if $(VAULTDB_BINARY),,build-dev) ## Run all tests with real kubelet
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004
 	@images="$$(docker images --quiet "$${COMPOSE_IMAGE:-vaultdb:local}")" && if [ -z "$$images" ]; then \
-		echo "The first build of the image can take half an hour on two cores. Later builds reuse its dependencies."; fi
+		echo "The first build of the image takes 10 to 30 minutes on two cores. Later builds reuse its dependencies."; fi
 	@$(COMPOSE) up -d --build
 
 .PHONY: compose-down
