@@ -134,7 +134,7 @@ impl Queue {
 
     /// Takes the waiting writes, up to the limits of a batch, and marks each as sent. Expired and abandoned writes are
     /// removed on the way.
-    pub fn take_batch(&self, now: Instant) -> (Vec<QueuedWrite>, Vec<Arc<Command>>) {
+    pub fn take_batch(&self, term: u64, now: Instant) -> (Vec<QueuedWrite>, Vec<Arc<Command>>) {
         let stages = self.replica.stages();
         let commands_max = self.options.batch_commands_max.max(1);
         let mut waiting = self.waiting.borrow_mut();
@@ -145,7 +145,7 @@ impl Queue {
             let fits = |next: &QueuedWrite| batch.is_empty() || cost + next.write.cost <= BATCH_COST_MAX;
             let Some(queued) = waiting.pop_if(fits) else { break };
             let is_first_attempt = !queued.write.was_refused();
-            if queued.write.has_expired(now) {
+            if queued.write.is_too_late_for(term, now) {
                 self.answer_expired(queued);
             } else if queued.write.mark_sent() {
                 if is_first_attempt {
@@ -169,7 +169,7 @@ impl Queue {
 
     /// Removes expired and abandoned writes while nothing can be sent.
     pub fn sweep(&self, now: Instant) {
-        let is_over = |queued: &QueuedWrite| queued.write.has_expired(now) || queued.write.is_abandoned();
+        let is_over = |queued: &QueuedWrite| now >= queued.write.deadline || queued.write.is_abandoned();
         let over = self.waiting.borrow_mut().remove_all(is_over);
         for queued in over {
             self.answer_expired(queued);

@@ -123,7 +123,7 @@ fn send_next(sender: &Rc<Sender>) -> bool {
         return true;
     }
     let since = Instant::now();
-    let (writes, commands) = sender.queue.take_batch(since);
+    let (writes, commands) = sender.queue.take_batch(leadership.term, since);
     let Some(deadline) = writes.iter().map(|queued| queued.write.deadline).max() else { return true };
     let leader = (!leadership.is_local).then_some(leader.id);
     let batch = Batch { commands, ack: sender.queue.ack, leader, since, deadline };
@@ -134,7 +134,7 @@ fn send_next(sender: &Rc<Sender>) -> bool {
         let timed_out = |_| vec![Err(ProposeError::Unknown { reason: "timed out".into() }); writes.len()];
         let outcomes = outcomes.unwrap_or_else(timed_out);
         let any_accepted = outcomes.iter().any(Result::is_ok);
-        let refused = settle(&sender.queue, leader.is_none(), writes, outcomes);
+        let refused = settle(&sender.queue, leadership.term, leader.is_none(), writes, outcomes);
         if refused.is_empty() {
             sender.backoff.borrow_mut().reset();
             return any_accepted;
@@ -167,7 +167,13 @@ async fn send(sender: &Sender, batch: Batch) -> Outcomes {
 }
 
 /// Answers the writes, except for those that were refused and may be sent again.
-fn settle(queue: &Queue, is_leader: bool, writes: Vec<QueuedWrite>, outcomes: Outcomes) -> Vec<QueuedWrite> {
+fn settle(
+    queue: &Queue,
+    term: u64,
+    is_leader: bool,
+    writes: Vec<QueuedWrite>,
+    outcomes: Outcomes,
+) -> Vec<QueuedWrite> {
     let mut refused = Vec::new();
     let mut last_index = None;
     let mut outcomes = outcomes.into_iter();
@@ -183,7 +189,13 @@ fn settle(queue: &Queue, is_leader: bool, writes: Vec<QueuedWrite>, outcomes: Ou
                     _ => Ok(committed),
                 }
             }
-            Some(Err(ProposeError::NotLeader | ProposeError::Unreachable { .. })) => {
+            Some(Err(ProposeError::NotLeader)) => {
+                queued.write.note_refusing_leader(term);
+                refused.push(queued);
+                continue;
+            }
+            // A successor may be elected at any moment, so the write waits until its deadline.
+            Some(Err(ProposeError::Unreachable { .. })) => {
                 refused.push(queued);
                 continue;
             }

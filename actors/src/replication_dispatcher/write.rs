@@ -4,7 +4,7 @@
 //! consensus, whatever happens to the dispatcher. Invariant: a write is sent only after its state changed to `SENT`,
 //! which is impossible once the caller gave up.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -31,12 +31,17 @@ const ABANDONED: u8 = 3;
 /// Memory that a queued write takes beside its keys and values, in bytes.
 const OVERHEAD_BYTES: usize = 128;
 
-/// A refused write is sent again only if this much time is left, or a quarter of its timeout if that is less.
+/// No leader has this term.
+const NO_TERM: u64 = u64::MAX;
+
+/// A leader that has refused a write gets it again only if this much time is left, or a quarter of its timeout if that is less.
 const RETRY_MARGIN_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
     state: AtomicU8,
+    /// The term of the last leader that has responded with a refusal.
+    refusing_term: AtomicU64,
     pub ack: Ack,
     pub bytes: usize,
     pub flow: Flow,
@@ -70,7 +75,18 @@ impl PendingWrite {
         let command = Arc::new(command);
         let (state, arrived) = (AtomicU8::new(QUEUED), Instant::now());
         let (flow, cost) = (Flow::current(), bytes as u64 + keys * KEY_COST);
-        Arc::new(Self { state, ack, bytes, flow, cost, arrived, sent: OnceLock::new(), deadline, command })
+        Arc::new(Self {
+            state,
+            refusing_term: AtomicU64::new(NO_TERM),
+            ack,
+            bytes,
+            flow,
+            cost,
+            arrived,
+            sent: OnceLock::new(),
+            deadline,
+            command,
+        })
     }
 
     /// Must be called before the write is sent; `false` if the caller gave up.
@@ -91,12 +107,16 @@ impl PendingWrite {
         self.state.load(Ordering::Acquire) == REFUSED
     }
 
-    /// Whether it is too late to send the write.
+    pub fn note_refusing_leader(&self, term: u64) {
+        self.refusing_term.store(term, Ordering::Relaxed);
+    }
+
+    /// Whether it is too late to send the write to the leader of this term.
     ///
-    /// A refused write expires before its deadline. It is certainly not applied, but an attempt that is still on its way at the
-    /// deadline would make its outcome unknown.
-    pub fn has_expired(&self, now: Instant) -> bool {
-        if !self.was_refused() {
+    /// An attempt that is still on its way at the deadline makes the outcome unknown. A leader that has refused the write will most
+    /// likely do so again, which is not worth that risk.
+    pub fn is_too_late_for(&self, term: u64, now: Instant) -> bool {
+        if self.refusing_term.load(Ordering::Relaxed) != term {
             return now >= self.deadline;
         }
         let timeout = self.deadline.saturating_duration_since(self.arrived);
@@ -211,18 +231,19 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_write_is_not_sent_again_just_before_its_deadline() {
+    fn a_refusing_leader_is_not_asked_again_just_before_the_deadline() {
         let ms = Duration::from_millis;
         for (timeout, margin) in [(ms(40), ms(10)), (ms(500), ms(125)), (ms(60_000), ms(250))] {
             let mut write = PendingWrite::new(Command::Set { pairs: vec![] }, Ack::Majority, Instant::now());
             let deadline = write.arrived + timeout;
             Arc::get_mut(&mut write).expect("nobody else has it").deadline = deadline;
-            assert!(!write.has_expired(deadline - ms(1)), "the first attempt has all the time");
-            assert!(write.has_expired(deadline));
+            assert!(!write.is_too_late_for(7, deadline - ms(1)), "the first attempt has all the time");
+            assert!(write.is_too_late_for(7, deadline));
 
-            assert!(write.mark_sent() && write.mark_refused());
-            assert!(!write.has_expired(deadline - margin - ms(1)));
-            assert!(write.has_expired(deadline - margin));
+            write.note_refusing_leader(7);
+            assert!(!write.is_too_late_for(8, deadline - ms(1)), "a new leader has all the time");
+            assert!(!write.is_too_late_for(7, deadline - margin - ms(1)));
+            assert!(write.is_too_late_for(7, deadline - margin));
         }
     }
 }
