@@ -79,7 +79,7 @@ build_commit() {
 case "$name" in
 cost)
     scripts/install-deps.sh --cost >&2
-    cargo build --profile sim --locked --quiet -p vaultdb-sim
+    [[ " $*" == *" --vaultdb"* ]] || cargo build --profile sim --locked --quiet -p vaultdb-sim
     PYTHONPATH=scripts/lib exec python3 -B bench/suites/cost.py --sim "$target/sim/sim" --data "$target/bench/cost" "$@"
     ;;
 log)

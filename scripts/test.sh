@@ -10,10 +10,10 @@ cd "$(dirname "$0")/.."
 # background, until the next `collect`.
 
 tier_test() {
-    always build            60 with_programs_except 'cluster|start_model' cargo test --locked --no-run
+    always build            60 with_tests_except 'cluster|start_model' cargo test --locked --no-run
     # Most tests wait for much of their time. Those of storage compute, so they get a lower priority and fill the gaps.
     beside storage          20 nice -n 5 cargo test --locked --test storage
-    beside crates           12 with_programs_except 'cluster|start_model|cluster_core|storage|etcd_port|http' cargo_test
+    beside crates           12 with_tests_except 'cluster|start_model|cluster_core|storage|etcd_port|http' cargo_test
     step   ports             8 cargo_test --test etcd_port --test http
     step   cluster-core     20 cargo_test --test cluster_core core::
 }
@@ -34,7 +34,7 @@ tier_test_more() {
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
     collect
     beside cost             15 nice scripts/bench.sh cost
-    # This locks the directory of the development build, so no step after it calls cargo.
+    # This locks the directory of the development build, so the steps after it must not call cargo. `cost` has its own.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not release_0_5_0'
     step   operator         15 on_debug tests/operator/run.sh --sequences 6 --seed 1 --jobs 3
@@ -87,8 +87,8 @@ install_programs() {
 
 cargo_test() { cargo test --locked --no-fail-fast "$@"; }
 
-# with_programs_except REGEX COMMAND...: adds all other test programs to the command. Cargo has no flag to leave a program out.
-with_programs_except() {
+# with_tests_except REGEX COMMAND...: adds all other test programs to the command. Cargo has no flag to leave a program out.
+with_tests_except() {
     programs="$(cargo metadata --no-deps --format-version 1 | grep -o '"kind":\["test"\][^}]*' | sed 's/.*"name":"\([^"]*\)".*/\1/')"
     "${@:2}" $(grep -vxE "$1" <<<"$programs" | sed 's/^/--test=/')
 }
@@ -162,6 +162,8 @@ unset VAULTDB_BINARY
 # Most tests wait more than they compute, so more of them run at once than a small machine has processors.
 export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
 
+# The timeout of the cost gate does not allow for its build.
+if [[ "$TIER" == test-more && " ${STEPS:-} " == *[[:space:]]cost[[:space:]]* ]]; then STEPS+=" cost-build"; fi
 check_step_names "tier_${TIER/-/_}"
 # The step `programs` cannot ask for a password, and STEPS may leave it out.
 if [[ "$TIER" != test && (-t 0 || -n "${STEPS:-}") ]]; then scripts/install-deps.sh "--$TIER" || true; fi

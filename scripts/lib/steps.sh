@@ -23,12 +23,12 @@ always() {
 }
 
 step() {
-    if [[ -z "${STEPS:-}" || " $STEPS " == *" $1 "* ]]; then always "$@"; fi
+    if [[ -z "${STEPS:-}" || " $STEPS " == *[[:space:]]"$1"[[:space:]]* ]]; then always "$@"; fi
 }
 
 beside() {
     (
-        trap 'stop_steps; exit 1' TERM
+        trap 'stop_steps; exit 1' TERM HUP
         step "$@"
     ) >"$RESULTS/$1.beside" &
     background+=("$1")
@@ -36,6 +36,7 @@ beside() {
 
 collect() {
     local name
+    if [ -n "$(jobs -pr)" ]; then echo "waiting for the steps in the background, whose logs are in $RESULTS"; fi
     wait
     for name in "${background[@]}"; do
         cat "$RESULTS/$name.beside"
@@ -63,6 +64,11 @@ check_step_names() {
     done
 }
 
+report_failures() {
+    head -n 60 "$RESULTS/panics" | cut -c -300
+    sed 's/^/failed: /' "$RESULTS/failed"
+}
+
 report() {
     local name reason
     printf '\n%s\n%5d s  in total\n\n' "$(cat "$RESULTS/durations")" "$SECONDS"
@@ -74,8 +80,7 @@ report() {
     done < <(sort -u "$SKIPPED_TESTS")
     [ -s "$SKIPPED_TESTS" ] || echo "nothing was skipped"
     if [ -s "$RESULTS/failed" ]; then
-        head -n 60 "$RESULTS/panics" | cut -c -300
-        sed 's/^/failed: /' "$RESULTS/failed"
+        report_failures
         exit 1
     fi
     echo "all passed"
@@ -89,8 +94,8 @@ run_steps() {
     export SKIPPED_TESTS="$RESULTS/skipped"
     rm -rf "$RESULTS"
     mkdir -p "$RESULTS"
-    touch "$SKIPPED_TESTS" "$RESULTS/panics"
-    trap 'stop_steps; exit 130' INT TERM HUP
+    touch "$SKIPPED_TESTS" "$RESULTS/panics" "$RESULTS/failed"
+    trap 'stop_steps; report_failures; exit 130' INT TERM HUP
     "$1"
     collect
     report

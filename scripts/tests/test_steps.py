@@ -1,6 +1,7 @@
 """A tier passes only if its steps ran and passed."""
 
 import os
+import signal
 import subprocess
 import tempfile
 import unittest
@@ -21,7 +22,8 @@ def run(steps, **variables):
     with tempfile.TemporaryDirectory() as folder:
         return subprocess.run(
             ["bash", "-euo", "pipefail", "-c", script, folder], cwd=LIB, env={"PATH": os.environ["PATH"], **variables},
-            capture_output=True, text=True, timeout=120, check=False,
+            capture_output=True, text=True, timeout=120, check=False, start_new_session=True,
+            preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
         )
 
 
@@ -32,9 +34,20 @@ class Steps(unittest.TestCase):
         for line in ("failed: a: exit code 1", "failed: b: exit code 1", "failed: c: timed out", " s  d\n"):
             self.assertIn(line, result.stdout)
 
+    def test_a_hangup_ends_the_steps_in_the_background_and_reports_earlier_failures(self):
+        result = run("""
+            step a 1 false
+            beside b 1 sh -c 'echo $$ >"$0/pid"; exec sleep 100' "$0"
+            until [ -s "$0/pid" ]; do sleep 0.01; done
+            cat "$0/pid" >&2
+            kill -HUP -- -$$""")
+        self.assertEqual(result.returncode, 130)
+        self.assertIn("failed: a: exit code 1", result.stdout)
+        self.assertFalse(Path("/proc", result.stderr.split()[0]).exists())
+
     def test_only_named_steps_run(self):
         steps = "step etcd 1 false; step etcd-suite 1 true"
-        for names, code in (("etcd-suite", 0), ("etcd-suite etcd", 1), ("suite", 2)):
+        for names, code in (("etcd-suite", 0), ("etcd-suite etcd", 1), ("etcd-suite\netcd", 1), ("suite", 2)):
             self.assertEqual(run(steps, STEPS=names).returncode, code, names)
 
     def test_a_skip_fails_only_where_it_is_unexpected(self):
