@@ -24,10 +24,10 @@ git archive "$commit" | tar -x -C "$source"
 # With the build directory and the profile of this tree, it reuses the dependencies that both have.
 {
     git show "$commit:Cargo.toml" | awk '/^\[/ { is_dev = /^\[profile\.dev/ } !is_dev'
-    # The crates that are left out take most of the time to optimize, and an upgrade test has little load.
+    # Three crates stay unoptimized. They take most of the time, and an upgrade test has little load.
     awk '/^\[/ { is_dev = /^\[profile\.dev/ } is_dev && !/^vaultdb-(consensus|actors|web)\.opt-level/' Cargo.toml
 } >"$source/Cargo.toml"
-# Its own crates all depend on vaultdb-kv. With another setting for that one, they never take the place of ours.
+# Its own crates all depend on vaultdb-kv. With any other number of units than our profile has, they never take the place of ours.
 CARGO_BUILD_BUILD_DIR="$(realpath "$target")" cargo build --locked --bin vaultdb --config profile.dev.package.vaultdb-kv.codegen-units=3 \
     --manifest-path "$source/Cargo.toml" --target-dir "$source/target" >&2
 cp "$source/target/debug/vaultdb" "$directory/vaultdb"
