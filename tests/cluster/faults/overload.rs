@@ -59,6 +59,8 @@ fn overload_is_refused_bounded_and_passes() {
         ("VAULTDB_WRITE_BUFFER_BYTES", "1MiB".into()),
         ("VAULTDB_WAL_CACHE_BYTES", "1MiB".into()),
         ("VAULTDB_WAL_SEGMENT_BYTES", "1MiB".into()),
+        // The allocator would keep up to 30 MiB that the node has freed, depending on timing.
+        ("MIMALLOC_PURGE_DELAY", "0".into()),
     ];
     let mut cluster = Cluster::start_plan(&Plan { env, ..Plan::nodes(3) });
     let leader = cluster.leader();

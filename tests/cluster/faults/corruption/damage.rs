@@ -37,18 +37,35 @@ fn files(dir: &Path, kind: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Flips a bit near the beginning of a file's content, in place, and returns the file. In a table, the bit must be in
+/// A byte of a file in which a bit was flipped.
+pub struct Flipped {
+    file: fs::File,
+    place: u64,
+    damaged_byte: u8,
+}
+
+impl Flipped {
+    /// A compaction can replace a damaged table from the block cache. The log writes its last page again from memory.
+    fn is_gone(&self) -> bool {
+        let mut byte = [0];
+        self.file.read_at(&mut byte, self.place).unwrap();
+        self.file.metadata().unwrap().nlink() == 0 || byte != [self.damaged_byte]
+    }
+}
+
+/// Flips a bit near the beginning of a file's content, in place. In a table, the bit must be in
 /// the first data block: damage after the last data block changes no result and is not detected.
-fn flip(path: &Path, content: &[u8], used: usize) -> fs::File {
+fn flip(path: &Path, content: &[u8], used: usize) -> Flipped {
     let place = (used / 8).min(if is_of(&path.to_string_lossy(), ".sst") { 40 } else { used });
-    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
-    file.write_all_at(&[content[place] ^ 4], place as u64).unwrap();
+    let file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
+    let damaged_byte = content[place] ^ 4;
+    file.write_all_at(&[damaged_byte], place as u64).unwrap();
     println!("flipped a bit at byte {place} of {}", path.display());
-    file
+    Flipped { file, place: place as u64, damaged_byte }
 }
 
 /// Waits for a file of a kind, and flips a bit in the newest one that is not empty.
-pub fn flip_one(data: &Path, kind: &str) -> fs::File {
+pub fn flip_one(data: &Path, kind: &str) -> Flipped {
     let found = eventually(&format!("{} has {kind}", data.display()), FLUSHED_LIMIT, || {
         let newest = files(data, kind).into_iter().rev().find_map(|path| {
             let content = fs::read(&path).ok()?;
@@ -61,8 +78,7 @@ pub fn flip_one(data: &Path, kind: &str) -> fs::File {
     flip(&found.0, &found.1, found.2)
 }
 
-/// Flips bits until the running node detects one and exits. A compaction can replace a damaged table from the block
-/// cache, which removes the damage; then another file is damaged.
+/// Flips bits until the running node detects one and exits. If the damage goes away unread, another bit is flipped.
 pub fn flip_until_found(cluster: &mut Cluster, victim: usize, kind: &str) {
     let data = cluster.nodes[victim].data.clone();
     for _ in 0..FLIPS_MAX {
@@ -72,17 +88,17 @@ pub fn flip_until_found(cluster: &mut Cluster, victim: usize, kind: &str) {
                 assert_eq!(code, Some(UNFIT), "{kind}:\n{}", cluster.nodes[victim].log_tail());
                 return Ok(true);
             }
-            match flipped.metadata().unwrap().nlink() {
-                0 => Ok(false),
-                links => Err(format!("the node runs, and the file has {links} names")),
+            match flipped.is_gone() {
+                true => Ok(false),
+                false => Err("the node runs, and the file is still damaged".to_owned()),
             }
         });
         if found {
             return;
         }
-        println!("{kind}: the file is gone, and the damage with it");
+        println!("{kind}: the damage is gone");
     }
-    panic!("{kind}: {FLIPS_MAX} damaged files went away before anybody read them");
+    panic!("{kind}: {FLIPS_MAX} flipped bits went away before anybody read them");
 }
 
 /// Flips a bit in each table under a directory.
