@@ -23,7 +23,8 @@ tier_test_more() {
     always build            60 cargo test --locked --no-run
     step   previous-release 40 scripts/previous-release.sh
     collect
-    beside cost-build       60 chrt --idle 0 cargo build --profile sim --locked -p vaultdb-sim
+    # Most of this time is for an optimized build in a directory of its own. The gate itself gives up after 15 minutes.
+    beside cost             60 chrt --idle 0 scripts/bench.sh cost
     step   format            5 cargo fmt --all --check
     step   script-lints     10 scripts/lint.sh
     step   script-tests      5 python_tests scripts/tests scripts/demo/tests tests/peer_suites
@@ -32,9 +33,7 @@ tier_test_more() {
     step   start-model      10 cargo_test --test start_model
     step   simulator        20 scripts/simulate.sh --fixed
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
-    collect
-    beside cost             15 nice scripts/bench.sh cost
-    # This locks the directory of the development build, so the steps after it must not call cargo. `cost` has its own.
+    # This locks the directory of the development build, so the steps after it must not call cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not release_0_5_0'
     step   operator         15 on_debug tests/operator/run.sh --sequences 6 --seed 1 --jobs 3
@@ -162,8 +161,6 @@ unset VAULTDB_BINARY
 # Most tests wait more than they compute, so more of them run at once than a small machine has processors.
 export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
 
-# The timeout of the cost gate does not allow for its build.
-if [[ "$TIER" == test-more && " ${STEPS:-} " == *[[:space:]]cost[[:space:]]* ]]; then STEPS+=" cost-build"; fi
 check_step_names "tier_${TIER/-/_}"
 # The step `programs` cannot ask for a password, and STEPS may leave it out.
 if [[ "$TIER" != test && (-t 0 || -n "${STEPS:-}") ]]; then scripts/install-deps.sh "--$TIER" || true; fi
