@@ -190,7 +190,7 @@ fn settle(
                 }
             }
             Some(Err(ProposeError::NotLeader)) => {
-                queued.write.note_refusing_leader(term);
+                queued.write.note_refusing_leader(term, Instant::now());
                 refused.push(queued);
                 continue;
             }

@@ -4,7 +4,7 @@
 //! consensus, whatever happens to the dispatcher. Invariant: a write is sent only after its state changed to `SENT`,
 //! which is impossible once the caller gave up.
 
-use std::sync::atomic::{AtomicU64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -31,17 +31,20 @@ const ABANDONED: u8 = 3;
 /// Memory that a queued write takes beside its keys and values, in bytes.
 const OVERHEAD_BYTES: usize = 128;
 
-/// No leader has this term.
-const NO_TERM: u64 = u64::MAX;
-
-/// A leader that has refused a write gets it again only if this much time is left, or a quarter of its timeout if that is less.
+/// With this much time left, a write is sent again however long its leader has refused it.
 const RETRY_MARGIN_MAX: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Clone, Copy)]
+struct RefusingLeader {
+    term: u64,
+    since: Instant,
+}
 
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
     state: AtomicU8,
-    /// The term of the last leader that has responded with a refusal.
-    refusing_term: AtomicU64,
+    /// The last leader that has responded with a refusal.
+    refusing_leader: Mutex<Option<RefusingLeader>>,
     pub ack: Ack,
     pub bytes: usize,
     pub flow: Flow,
@@ -77,7 +80,7 @@ impl PendingWrite {
         let (flow, cost) = (Flow::current(), bytes as u64 + keys * KEY_COST);
         Arc::new(Self {
             state,
-            refusing_term: AtomicU64::new(NO_TERM),
+            refusing_leader: Mutex::default(),
             ack,
             bytes,
             flow,
@@ -107,20 +110,23 @@ impl PendingWrite {
         self.state.load(Ordering::Acquire) == REFUSED
     }
 
-    pub fn note_refusing_leader(&self, term: u64) {
-        self.refusing_term.store(term, Ordering::Relaxed);
+    pub fn note_refusing_leader(&self, term: u64, now: Instant) {
+        let mut known = self.refusing_leader.lock();
+        if known.is_none_or(|leader| leader.term != term) {
+            *known = Some(RefusingLeader { term, since: now });
+        }
     }
 
     /// Whether it is too late to send the write to the leader of this term.
     ///
-    /// An attempt that is still on its way at the deadline makes the outcome unknown. A leader that has refused the write will most
-    /// likely do so again, which is not worth that risk.
+    /// An attempt that is still on its way at the deadline makes the outcome unknown. The longer a leader has refused the write, the
+    /// less another attempt is worth that risk. A new leader refuses only for milliseconds, so it gets nearly all the time.
     pub fn is_too_late_for(&self, term: u64, now: Instant) -> bool {
-        if self.refusing_term.load(Ordering::Relaxed) != term {
-            return now >= self.deadline;
-        }
-        let timeout = self.deadline.saturating_duration_since(self.arrived);
-        let margin = RETRY_MARGIN_MAX.min(timeout / 4);
+        let refused_for = match *self.refusing_leader.lock() {
+            Some(leader) if leader.term == term => now.saturating_duration_since(leader.since),
+            _ => return now >= self.deadline,
+        };
+        let margin = RETRY_MARGIN_MAX.min(refused_for / 3);
         now + margin >= self.deadline
     }
 
@@ -234,16 +240,20 @@ mod tests {
     fn a_refusing_leader_is_not_asked_again_just_before_the_deadline() {
         let ms = Duration::from_millis;
         for (timeout, margin) in [(ms(40), ms(10)), (ms(500), ms(125)), (ms(60_000), ms(250))] {
-            let mut write = PendingWrite::new(Command::Set { pairs: vec![] }, Ack::Majority, Instant::now());
-            let deadline = write.arrived + timeout;
-            Arc::get_mut(&mut write).expect("nobody else has it").deadline = deadline;
+            let start = Instant::now();
+            let deadline = start + timeout;
+            let write = PendingWrite::new(Command::Set { pairs: vec![] }, Ack::Majority, deadline);
             assert!(!write.is_too_late_for(7, deadline - ms(1)), "the first attempt has all the time");
             assert!(write.is_too_late_for(7, deadline));
 
-            write.note_refusing_leader(7);
-            assert!(!write.is_too_late_for(8, deadline - ms(1)), "a new leader has all the time");
+            write.note_refusing_leader(7, start);
+            write.note_refusing_leader(7, start + timeout / 2);
             assert!(!write.is_too_late_for(7, deadline - margin - ms(1)));
             assert!(write.is_too_late_for(7, deadline - margin));
+
+            assert!(!write.is_too_late_for(8, deadline - ms(1)), "a new leader has all the time");
+            write.note_refusing_leader(8, deadline - ms(9));
+            assert!(!write.is_too_late_for(8, deadline - ms(4)), "its first refusal takes little of it");
         }
     }
 }
