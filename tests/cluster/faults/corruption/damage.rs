@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::rebuild::{REBUILT_LIMIT, UNFIT};
-use crate::support::{eventually, Cluster};
+use crate::support::{eventually, vaultdb, Cluster};
 
 const FLUSHED_LIMIT: Duration = Duration::from_secs(30);
 const FLIPS_MAX: usize = 10;
@@ -99,6 +99,25 @@ pub fn flip_until_found(cluster: &mut Cluster, victim: usize, kind: &str) {
         println!("{kind}: the damage is gone");
     }
     panic!("{kind}: {FLIPS_MAX} flipped bits went away before anybody read them");
+}
+
+/// Kills a node, and flips a bit in a file that it needs. The kill can leave an unfinished table, which the next start must delete.
+pub fn kill_and_flip(cluster: &mut Cluster, victim: usize, kind: &str) {
+    let data = cluster.nodes[victim].data.clone();
+    for _ in 0..FLIPS_MAX {
+        cluster.kill9(victim);
+        let flipped = flip_one(&data, kind);
+        if kind != ".sst" || !vaultdb().arg("check").arg(&data).output().unwrap().status.success() {
+            return;
+        }
+        println!("the table is not part of the database");
+        cluster.restart(victim);
+        eventually("the unfinished table is deleted", REBUILT_LIMIT, || {
+            flipped.is_gone().then_some(()).ok_or_else(|| "`check` has overlooked its damage".to_owned())
+        });
+        cluster.wait_formed();
+    }
+    panic!("{FLIPS_MAX} kills in a row have left an unfinished table");
 }
 
 /// Flips a bit in each table under a directory.

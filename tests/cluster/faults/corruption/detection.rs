@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::damage::{flip_one, flip_until_found};
+use super::damage::{flip_until_found, kill_and_flip};
 use super::rebuild::{noted, plan, read_json, supervise, wait_healthy, wait_repaired, REBUILT_LIMIT, UNFIT};
 use crate::support::{Client, Cluster, Load, LoadPlan, Outcome, Plan, Request};
 
@@ -102,10 +102,8 @@ fn any_damaged_file_of_a_follower() {
         let what = format!("{part}, {}", if stopped { "stopped" } else { "running" });
         let load = Load::start(&others, &LoadPlan::new(&format!("r{round}"), 4));
         load.wait_acked(400, LOAD_LIMIT);
-        let data = cluster.nodes[victim].data.clone();
         if stopped {
-            cluster.kill9(victim);
-            flip_one(&data, part);
+            kill_and_flip(&mut cluster, victim, part);
         } else {
             flip_until_found(&mut cluster, victim, part);
         }
