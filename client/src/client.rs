@@ -17,6 +17,7 @@ use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use vaultdb_kv::backup::{BackupFormat, FORMAT_HEADER};
+use vaultdb_kv::etag::revision_of_etag;
 use vaultdb_kv::limits::VALUE_BYTES_MAX_DEFAULT;
 use vaultdb_kv::{text, ClusterSecrets, LeaseId, Revision};
 
@@ -221,7 +222,7 @@ impl Client {
                 body.extend_from_slice(&piece);
             }
             let etag = response.headers().get(ETAG).and_then(|etag| etag.to_str().ok());
-            let etag = etag.and_then(|etag| etag.trim_start_matches("W/").trim_matches('"').parse().ok());
+            let etag = etag.and_then(revision_of_etag);
             let number = |name: &str| response.headers().get(name)?.to_str().ok()?.parse().ok();
             let lineage = number("vault-created").zip(number("vault-version"));
             let lease = response.headers().get("vault-lease").and_then(|id| id.to_str().ok()?.parse().ok());

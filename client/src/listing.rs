@@ -1,6 +1,7 @@
 //! Reads a range of keys page by page. Unlike a stream, a page can be requested again, and the reader may pause.
 //!
-//! A cursor names a view that one node keeps for a while. If that has ended, any node can go on from the history.
+//! A node of another release refuses a cursor, and so does a cluster that was recovered since. The listing then goes on from its
+//! revision and its last key.
 
 use bytes::Bytes;
 use serde::Deserialize;

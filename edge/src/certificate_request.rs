@@ -12,7 +12,6 @@ use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifie
 use tokio_rustls::rustls::server::StoresServerSessions;
 use tokio_rustls::rustls::{
     DigitallySignedStruct, DistinguishedName, Error, ServerConfig, ServerConnection, SignatureScheme,
-    SupportedProtocolVersion,
 };
 use vaultdb_tls::{verify_tls12_signature, verify_tls13_signature, ClientCertificate, ClientTrust};
 
@@ -40,12 +39,9 @@ impl CertificateRequest {
     }
 
     /// For the handshake: the certificate, the protocols and the sessions of the port, with this request.
-    pub(crate) fn config(
-        self: &Arc<Self>,
-        versions: &[&'static SupportedProtocolVersion],
-    ) -> Result<Arc<ServerConfig>, Error> {
+    pub(crate) fn config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, Error> {
         let builder = ServerConfig::builder_with_provider(self.port.crypto_provider().clone());
-        let builder = builder.with_protocol_versions(versions)?.with_client_cert_verifier(self.clone());
+        let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(self.clone());
         let mut config = builder.with_cert_resolver(self.port.cert_resolver.clone());
         config.alpn_protocols.clone_from(&self.port.alpn_protocols);
         config.session_storage = self.clone();

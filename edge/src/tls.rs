@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{copy, sink, AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion};
+use tokio_rustls::rustls::{ServerConfig, ServerConnection};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
@@ -27,20 +27,19 @@ const PLAIN_REQUEST_BYTES_MAX: u64 = 1024 * 1024;
 /// Answers that a connection holds until its client takes them, besides what the HTTP library buffers.
 const UNSENT_BYTES_MAX: usize = 32 * 1024;
 
-/// Like [`accept_tls`], and asks the client for a certificate if there are `rules`. `versions` are those of `tls`.
+/// Like [`accept_tls`], and asks the client for a certificate if there are `rules`.
 ///
 /// # Errors
 /// If the handshake fails, or the client lacks a certificate that the rules require. The caller limits the time.
 pub async fn accept_client(
     socket: Socket,
     tls: &Arc<ServerConfig>,
-    versions: &[&'static SupportedProtocolVersion],
     rules: Option<&CertificateRules>,
 ) -> io::Result<(TlsStream<Socket>, Option<Rc<ShownCertificate>>)> {
     let Some(rules) = rules else { return Ok((accept_tls(socket, tls).await?, None)) };
     let (port, client) = socket.ends()?;
     let request = CertificateRequest::new(tls, &rules.trust);
-    let stream = accept_tls(socket, &request.config(versions).map_err(io::Error::other)?).await?;
+    let stream = accept_tls(socket, &request.config().map_err(io::Error::other)?).await?;
     let certificate = request.answer(stream.get_ref().1);
     let shown = certificate.map(|certificate| ShownCertificate::new(certificate, rules));
     if rules.are_required() {

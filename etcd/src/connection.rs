@@ -27,7 +27,7 @@ use crate::backlog::Backlog;
 use crate::intake::{Intake, PacedIo};
 use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
-use crate::port::{OpenPort, TLS_VERSIONS};
+use crate::port::OpenPort;
 use crate::request_body::REQUEST_BYTES_MIN;
 use crate::router;
 use crate::spare_connection;
@@ -70,8 +70,7 @@ pub(crate) async fn serve(
     let served = match tls.as_ref().filter(|_| client.has_tls) {
         None => Box::pin(serve_http(worker, &client, socket)).await,
         Some(tls) => {
-            let handshake =
-                Box::pin(accept_client(socket, tls, &TLS_VERSIONS, shared.edge.certificates.as_ref()));
+            let handshake = Box::pin(accept_client(socket, tls, shared.edge.certificates.as_ref()));
             tokio::select! {
                 () = shared.stop.wait() => Ok(()),
                 accepted = timeout(options.request_head_timeout, handshake) => {

@@ -2,11 +2,7 @@
 
 use std::sync::Arc;
 
-use rustls::version::{TLS12, TLS13};
-use rustls::{ServerConfig, SupportedProtocolVersion};
-
-/// etcdctl 3.5.1 and the Go client of that release offer nothing newer than TLS 1.2.
-pub(crate) static TLS_VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
+use rustls::ServerConfig;
 
 #[derive(Debug, Clone, Default)]
 pub struct Port {
@@ -32,10 +28,10 @@ impl Port {
         Ok(OpenPort { tls: with(&["h2", "http/1.1"])?, spare_tls: with(&["http/1.1"])?, port: self })
     }
 
-    /// The same certificate, with these protocols and the versions of TLS that etcd clients need.
+    /// The same certificate, with these protocols. etcdctl 3.5.1 and the Go client of that release need TLS 1.2.
     fn configure(tls: &ServerConfig, protocols: &[&str]) -> Result<Arc<ServerConfig>, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(tls.crypto_provider().clone());
-        let builder = builder.with_protocol_versions(&TLS_VERSIONS)?.with_no_client_auth();
+        let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
         let mut config = builder.with_cert_resolver(tls.cert_resolver.clone());
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(config.into())

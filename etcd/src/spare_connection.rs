@@ -10,7 +10,7 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper::{Method, Request};
+use hyper::Request;
 use hyper_util::rt::TokioIo;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -19,6 +19,7 @@ use vaultdb_edge::{accept_tls, Socket};
 
 use crate::answer::failure;
 use crate::router;
+use crate::services::probes::is_probe_method;
 use crate::wire::Wire;
 use crate::worker::{Client, Worker};
 
@@ -55,8 +56,7 @@ async fn serve_request(
 ) -> io::Result<()> {
     let service = service_fn(|request: Request<Incoming>| async move {
         let exceeded = spare.begin_request();
-        // Only probes use GET.
-        Ok::<_, Infallible>(match request.method() == Method::GET {
+        Ok::<_, Infallible>(match is_probe_method(request.method()) {
             true => router::serve(worker.clone(), client.clone(), request).await,
             false => failure(Wire::Json, &client.outbox, exceeded.into()),
         })

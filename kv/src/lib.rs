@@ -14,6 +14,7 @@ pub mod credentials;
 pub mod decode;
 pub mod disk_budget;
 pub mod error;
+pub mod etag;
 pub mod etcd_member;
 pub mod failpoint;
 pub mod faults;

@@ -73,7 +73,8 @@ impl Certificates {
                 (IssuedKey::new(&authority, hosts.to_vec(), &[ServerAuth])?, cluster_pem.clone(), pin)
             }
         };
-        let server = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
+        // The default includes TLS 1.2, the newest version that .NET has on Windows 10 and Server 2019.
+        let server = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
         Ok(Self(Arc::new(Parts {
             authority,
             trusted: Arc::new(trusted),

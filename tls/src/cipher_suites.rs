@@ -28,6 +28,11 @@ impl CipherSuites {
         self.retain(|suite| suite.tls13().is_none())
     }
 
+    #[must_use]
+    pub fn with_tls13(&self) -> Self {
+        Self::default().retain(|suite| suite.tls13().is_some() || self.0.cipher_suites.contains(suite))
+    }
+
     pub fn has(&self, name: &str) -> bool {
         self.0.cipher_suites.iter().any(|suite| is_named(suite, name))
     }

@@ -15,11 +15,11 @@ use bytes::Bytes;
 use futures::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{sleep, timeout, Instant, Sleep};
-use tokio_rustls::rustls::version::TLS13;
 use vaultdb_actors::{Place, Spare};
 use vaultdb_edge::{accept_client, ShownCertificate, Socket};
 
 use crate::pipeline::Pipeline;
+use crate::response::unreadable;
 use crate::worker::Shared;
 
 /// How long a client that has closed its sending side gets to wait for each part of its answer. TCP does not tell
@@ -49,6 +49,8 @@ pub(crate) struct Connection {
     pipeline: Pipeline,
     /// Received, but not handed to actix-http yet.
     held_back: Bytes,
+    /// The unsent rest of the response that replaces a refusal of actix-http.
+    explanation: Option<Bytes>,
     place: Option<Place>,
     certificate: Option<Rc<ShownCertificate>>,
 }
@@ -64,8 +66,7 @@ impl Connection {
         let (stream, certificate): (Box<dyn Transport>, _) = match &options.tls {
             None => (Box::new(socket), None),
             Some(tls) => {
-                let (versions, rules) = ([&TLS13], shared.edge.certificates.as_ref());
-                let handshake = accept_client(socket, tls, &versions, rules);
+                let handshake = accept_client(socket, tls, shared.edge.certificates.as_ref());
                 let handshake = unless_expired(place.spare().cloned(), handshake);
                 let (stream, certificate) = tokio::select! {
                     () = shared.stop.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),
@@ -87,6 +88,7 @@ impl Connection {
             is_blocked: false,
             pipeline,
             held_back,
+            explanation: None,
             place: None,
             certificate: None,
         }
@@ -107,6 +109,17 @@ impl Connection {
 
     pub(crate) fn pipeline(&self) -> Pipeline {
         self.pipeline.clone()
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.is_blocked = written.is_pending();
+        let written = ready!(written);
+        self.is_asked = false;
+        if let Some(wait) = &mut self.half_closed {
+            wait.as_mut().reset(Instant::now() + HALF_CLOSED_WAIT);
+        }
+        Poll::Ready(written)
     }
 
     fn poll_receive(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
@@ -185,18 +198,25 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
-        this.is_blocked = written.is_pending();
-        let written = ready!(written);
-        this.is_asked = false;
-        if let Some(wait) = &mut this.half_closed {
-            wait.as_mut().reset(Instant::now() + HALF_CLOSED_WAIT);
+        if !this.pipeline.owes_answer() && this.explanation.is_none() {
+            this.explanation = unreadable::explain(bytes);
         }
-        Poll::Ready(written)
+        // actix-http offers its own bytes again until they count as written, and then closes the connection.
+        while let Some(rest) = this.explanation.clone() {
+            if rest.is_empty() {
+                return Poll::Ready(Ok(bytes.len()));
+            }
+            match ready!(this.poll_send(cx, &rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => this.explanation = Some(rest.slice(written..)),
+            }
+        }
+        this.poll_send(cx, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        this.pipeline.note_flush();
         let flushed = Pin::new(&mut this.stream).poll_flush(cx);
         this.is_blocked = flushed.is_pending();
         flushed

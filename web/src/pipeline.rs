@@ -41,6 +41,8 @@ struct State {
     holds_back: Cell<bool>,
     /// Whether the last request is answered and no other one has begun.
     is_idle: Cell<bool>,
+    /// Whether a handler has begun whose answer is not completely written yet.
+    owes_answer: Cell<bool>,
     /// Whether actix-http got a part of a request since the last answer.
     has_part: Cell<bool>,
     /// Counts what a later read must not overtake: the arrival of data, and requests that may write.
@@ -107,6 +109,7 @@ impl Pipeline {
         let pipeline @ Pipeline(state) = data.get()?;
         state.connection_data.get_or_init(|| Rc::downgrade(&data));
         state.is_idle.set(false);
+        state.owes_answer.set(true);
         if !request.method().is_safe() {
             pipeline.next_epoch();
         }
@@ -125,6 +128,18 @@ impl Pipeline {
     /// Whether every decoded request has been answered.
     pub(crate) fn is_idle(&self) -> bool {
         self.0.is_idle.get() && self.waiting() == 0
+    }
+
+    /// While no answer is owed, what actix-http writes is a response of its own.
+    pub(crate) fn owes_answer(&self) -> bool {
+        self.0.owes_answer.get()
+    }
+
+    /// Called when actix-http has written its whole buffer.
+    pub(crate) fn note_flush(&self) {
+        if self.0.is_idle.get() {
+            self.0.owes_answer.set(false);
+        }
     }
 
     pub(crate) fn waiting(&self) -> usize {

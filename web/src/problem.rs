@@ -26,7 +26,7 @@ codes! {
     InvalidJson 400 "invalid_json" "The body is not the expected JSON";
     InvalidKey 400 "invalid_key" "The key is malformed";
     InvalidParameter 400 "invalid_parameter" "A parameter is malformed or not supported";
-    MalformedRequest 400 "malformed_request" "The request needs HTTP/1.1";
+    MalformedRequest 400 "malformed_request" "The request is not valid HTTP/1.1";
     FutureRevision 400 "future_revision" "The revision does not exist yet";
     Unauthenticated 401 "unauthenticated" "The request needs a valid token";
     Forbidden 403 "forbidden" "The request is not allowed";
@@ -62,6 +62,7 @@ codes! {
     BadSource 424 "bad_source" "The source is unreachable or cannot be followed";
     Overloaded 429 "overloaded" "Too many requests are in flight";
     RateLimited 429 "rate_limited" "The token sends too many requests";
+    HeadersTooLarge 431 "headers_too_large" "The headers are too large";
     Internal 500 "internal" "Internal error";
     NoLeader 503 "no_leader" "The cluster has no leader";
     TooStale 503 "too_stale" "The node is staler than the read allows";

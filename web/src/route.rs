@@ -196,6 +196,15 @@ impl Route {
         Route::all().find_map(|route| Some((route, route.match_path(path)?))).unwrap_or((Route::Unknown, ""))
     }
 
+    /// Returns the route and the verb that serve a request. HAProxy's health check sends `OPTIONS`, by default to `/`.
+    pub(crate) fn with_method(self, method: &Method) -> (Route, Verb) {
+        match (self, method) {
+            (Route::Livez, &Method::OPTIONS) => (Route::Livez, Verb::Get),
+            (Route::Readyz | Route::Home, &Method::OPTIONS) => (Route::Readyz, Verb::Get),
+            _ => (self, Verb::of(method)),
+        }
+    }
+
     fn match_path(self, path: &str) -> Option<&str> {
         let Some((prefix, suffix)) = AFFIXES[self as usize] else {
             return (path == self.pattern()).then_some("");

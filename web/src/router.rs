@@ -12,6 +12,7 @@ use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
 use actix_web::http::header::{HeaderName, HeaderValue, CONTENT_TYPE};
 use actix_web::http::{ConnectionType, StatusCode, Version};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
+use bytes::Bytes;
 use futures::future::{ready, LocalBoxFuture};
 use futures::FutureExt;
 use vaultdb_actors::{fairness, WorkerHandle};
@@ -35,7 +36,8 @@ use crate::handlers::{
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
 use crate::request::known_parameters::Ignored;
-use crate::request::query::find_number;
+use crate::request::plus_sign;
+use crate::request::query::find_changed_since;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Media, Reply};
 use crate::route::{Flag, Route, Verb};
@@ -75,7 +77,7 @@ impl Router {
         let started = Instant::now();
         let (http, payload) = request.into_parts();
         let (route, raw_key) = Route::find(http.uri().path());
-        let verb = Verb::of(http.method());
+        let (route, verb) = route.with_method(http.method());
         let mut audited = Audited::begin(&self.worker.shared.edge.audit_log, &http, (route, raw_key), verb);
         let timing = Timing::begin(&self.worker.shared.edge.slow_log, &http, verb, started);
         let mut caller = caller_of(&self.worker, &http);
@@ -117,20 +119,20 @@ impl Router {
         // drop, and counters are atomic.
         let answer = AssertUnwindSafe(answer).catch_unwind().await;
         let answer = answer.unwrap_or_else(|_| Err(panicked(verb)));
+        let retry = answer.as_ref().err().and_then(|problem| watch::retry_event(route, &http, problem));
         let mut response = self.respond((route, verb), &caller, answer);
         if let Some(guard) = cluster_guard.filter(|_| !caller.is_anonymous()) {
             guard.name_cluster(response.headers_mut());
         }
         ignored.name_in(response.headers_mut());
-        // On a new connection, the client may show a renewed certificate.
-        if over_limit.is_some() || (caller.has_certificate() && response.status() == StatusCode::UNAUTHORIZED)
-        {
+        plus_sign::warn(route, http.uri().query(), response.headers_mut());
+        if over_limit.is_some() || ends_connection(&http, &caller, response.status()) {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
         prepare_for_proxies(&mut response, http.version());
         audited.end(response.status());
         self.counters.record(route, verb, response.status(), started.elapsed());
-        let response = timing.end(response);
+        let response = replace_by_event(timing.end(response), retry);
         ServiceResponse::new(http, response)
     }
 
@@ -158,7 +160,7 @@ impl Router {
         let query =
             call.http.uri().query().filter(|_| matches!(call.route, Route::Key | Route::Kv | Route::List));
         let read = |call| self.read(call);
-        match find_number(query, "changed_since")? {
+        match find_changed_since(query)? {
             // Boxed, so that the futures of other requests stay small.
             Some(since) => Box::pin(long_poll(&self.worker, call, since, read)).await,
             None => read(call).await,
@@ -295,6 +297,22 @@ impl Router {
         }
         Problem { allow: Some(allow), ..Problem::new(Code::MethodNotAllowed, detail) }
     }
+}
+
+fn ends_connection(http: &HttpRequest, caller: &Caller, status: StatusCode) -> bool {
+    // actix-http closes the connection after it has declined an upgrade, but would not say so: see docs/upstream.
+    let offers_upgrade = http.head().connection_type() == ConnectionType::Upgrade;
+    // On a new connection, the client may show a renewed certificate.
+    let has_refused_certificate = caller.has_certificate() && status == StatusCode::UNAUTHORIZED;
+    offers_upgrade || has_refused_certificate
+}
+
+/// Turns an error into a stream of one event. This comes last, so that the logs and metrics have the status of the error.
+fn replace_by_event(mut response: HttpResponse, event: Option<Bytes>) -> HttpResponse {
+    let Some(event) = event else { return response };
+    *response.status_mut() = StatusCode::OK;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(Media::EventStream.as_str()));
+    response.set_body(event.boxed())
 }
 
 /// By default, nginx asks with HTTP/1.0, which has no chunks, and holds a response back until its buffer is full.

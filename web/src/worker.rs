@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
 use vaultdb_actors::{
@@ -169,11 +168,7 @@ impl Call<'_> {
     /// # Errors
     /// As [`Call::check_can_stream`], except for server-sent events, whose clients expect them to break off.
     pub(crate) fn wants_stream(&self, media: Media) -> Result<bool, Problem> {
-        let values = self.http.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
-        let is_wanted = values.flat_map(|value| value.split(',')).any(|range| {
-            let range = range.split(';').next().unwrap_or_default();
-            range.trim().eq_ignore_ascii_case(media.as_str())
-        });
+        let is_wanted = media.is_accepted(self.http.headers());
         if is_wanted && media != Media::EventStream {
             self.check_can_stream()?;
         }

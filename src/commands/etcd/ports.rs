@@ -45,10 +45,10 @@ pub fn etcd_setup(
     }
     let suites = cipher_suites(flags)?;
     let ports = client_ports(flags, &suites)?;
-    // The HTTP port speaks only TLS 1.3, so the choice of suites does not concern it.
     let has_https = ports.values().any(|port| port.tls.is_some() && !port.is_for_metrics);
+    // VaultDB's own clients need TLS 1.3, whatever `--tls-max-version` says.
     let http_port =
-        has_https.then(|| secure_port(flags, &CipherSuites::default())).transpose()?.unwrap_or_default();
+        has_https.then(|| secure_port(flags, &suites.with_tls13())).transpose()?.unwrap_or_default();
     let mut peer_addresses = Vec::new();
     for (_, Url { address, .. }) in listening {
         if !peer_addresses.contains(&address) {

@@ -45,6 +45,9 @@ fn a_secure_cluster_serves_and_announces_its_etcd_ports() {
     ] {
         assert_eq!(ask(Request::get(path)).status, status, "{path}");
     }
+    for (path, status) in [("/health", 503), ("/health?serializable=true", 200), ("/", 200)] {
+        assert_eq!(ask(Request::new("OPTIONS", path)).status, status, "{path}");
+    }
     cluster.nodes[1].etcd = None;
     cluster.restart(1);
     wait_for_addresses(&cluster);

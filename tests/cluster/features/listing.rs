@@ -212,10 +212,10 @@ fn a_listing_is_one_revision() {
     }
 }
 
-/// Cursors are valid only on the node that created them, until it restarts. A node with open listings and streams
+/// Each node of the cluster continues a cursor, also after a restart. A node with open listings and streams
 /// stops cleanly.
 #[test]
-fn cursors_belong_to_one_process() {
+fn cursors_belong_to_one_cluster() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let other = (leader + 1) % 3;
@@ -231,7 +231,8 @@ fn cursors_belong_to_one_process() {
     let gone = (410, "cursor_expired".to_owned());
     let target = begin(&cluster);
     assert_eq!(go_on(&cluster, other, &target).0, 200);
-    assert_eq!(go_on(&cluster, leader, &target), gone);
+    assert_eq!(go_on(&cluster, leader, &target).0, 200);
+    assert_eq!(go_on(&Cluster::start(1), 0, &target), gone);
     assert_eq!(go_on(&cluster, other, &target).0, 200);
     let mut stream = Stream::begin(cluster.port(other), "/v1/kv");
     assert!(stream.next().is_some());
@@ -242,13 +243,13 @@ fn cursors_belong_to_one_process() {
     assert!(!stream.is_whole, "{rest} items after the stop");
     cluster.restart(other);
     cluster.wait_formed();
-    assert_eq!(go_on(&cluster, other, &target), gone);
+    assert_eq!(go_on(&cluster, other, &target).0, 200);
     let target = begin(&cluster);
     assert_eq!(go_on(&cluster, other, &target).0, 200);
     cluster.kill9(other);
     cluster.restart(other);
     cluster.wait_formed();
-    assert_eq!(go_on(&cluster, other, &target), gone);
+    assert_eq!(go_on(&cluster, other, &target).0, 200);
 }
 
 const STREAMED_KEYS: usize = 64_000;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use actix_web::dev::Payload;
-use actix_web::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
+use actix_web::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE};
 use vaultdb_edge::{collect_body, BodyError, Permit};
 
 use crate::problem::{Code, Problem};
@@ -61,6 +61,13 @@ pub(crate) async fn read_body(
     if encoding.is_some_and(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
         let detail = "Content-Encoding is not supported: send the body uncompressed";
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
+    }
+    // A part of an upload would replace the whole value (RFC 9110, section 14.5).
+    if headers.contains_key(CONTENT_RANGE) {
+        return Err(Problem::new(
+            Code::InvalidParameter,
+            "header content-range: not supported, send the whole body",
+        ));
     }
     let announced = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
     if let Some(bytes) = announced.filter(|bytes| *bytes > limit.bytes_max as u64) {

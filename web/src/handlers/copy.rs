@@ -12,6 +12,7 @@ use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Problem};
 use crate::request::history_query::ESCAPED;
 use crate::request::key_path::echo;
+use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::preconditions::Preconditions;
 use crate::request::query::{decode, find, find_flag, find_key};
 use crate::response::reply::Reply;
@@ -51,6 +52,10 @@ pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         return Err(Problem::parameter("to", "overlaps the source: go through a third prefix"));
     }
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
+    let bounds_of = if matches!(source, KeySet::One(_)) { KeyBounds::only } else { KeyBounds::prefix };
+    for name in [kind, "to"] {
+        refuse_ambiguous(worker, &call, name, bounds_of, deadline).await?;
+    }
 
     let (node, limits) = (call.writer(worker), worker.shared.options.limits);
     let reserve = |bytes| permit.reserve_body_up_to(bytes);

@@ -18,6 +18,7 @@ use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader
 use crate::problem::Problem;
 use crate::request::key_path::key_from_path;
 use crate::request::list_query::ListParams;
+use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::preconditions::Preconditions;
 use crate::request::query::{decode, find, Ack};
 use crate::request::txn_json::parse_txn;
@@ -72,6 +73,10 @@ pub(crate) async fn run(
     };
     drop(body);
     txn.needs().try_for_each(|need| call.caller.check(&need))?;
+    if kind == TxnKind::DeletePrefix {
+        // The box keeps the futures of other transactions small.
+        Box::pin(refuse_ambiguous(worker, &call, "prefix", KeyBounds::prefix, deadline)).await?;
+    }
     call.check_attach(worker, txn.attached_leases(), deadline).await?;
     if worker.shared.edge.audit_log.has_writes() {
         note_names(call.http, txn.operations().filter_map(written_name).collect());

@@ -14,7 +14,7 @@ use vaultdb_kv::limits::{BATCH_BYTES_MAX, LIST_ITEMS_DEFAULT, TXN_LIST_MAX};
 use vaultdb_kv::quota::Forecast;
 use vaultdb_kv::transaction::{Compare, Operation, Txn};
 use vaultdb_kv::{
-    Consistency, Difference, Key, KeySet, Limits, Need, Revision, TxnError, Versioned, WriteError,
+    Consistency, Difference, Key, KeyBounds, KeySet, Limits, Need, Revision, TxnError, Versioned, WriteError,
 };
 
 use crate::audit_log::{name_of_keys, note_names};
@@ -22,6 +22,7 @@ use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Effect, Problem};
 use crate::request::history_query::{HistoryParams, ESCAPED};
 use crate::request::key_path::echo;
+use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::preconditions::refuse_preconditions;
 use crate::request::query::{find, find_key};
 use crate::response::reply::Reply;
@@ -51,6 +52,7 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
     let pass = Pass::parse(call.http.uri().query())?;
     refuse_preconditions(call.http.headers())?;
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
+    refuse_ambiguous(worker, &call, "prefix", KeyBounds::prefix, deadline).await?;
     let wanted = range.clone();
     let resolve = move |history: &History<'_>| wanted.resolve(history);
     let (revisions, times) =

@@ -9,6 +9,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use actix_web::body::MessageBody;
+use actix_web::http::StatusCode;
+use actix_web::HttpRequest;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use tokio::time::timeout;
@@ -23,6 +25,7 @@ use crate::request::watch_query::parse_watch;
 use crate::response::reply::{Content, Media, Reply};
 use crate::response::unsent_answers::{UnsentBody, PIECE_BYTES};
 use crate::response::watch_events;
+use crate::route::Route;
 use crate::worker::{Call, Worker};
 
 /// `since` may be a future revision. One that is this far ahead was seen in a cluster that was restored later.
@@ -61,6 +64,20 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, 
     };
     let content = if call.is_head() { Content::Omitted } else { Content::stream(sender.into_stream()) };
     Ok(Reply::new(Media::EventStream, content).at(revision))
+}
+
+/// Returns the event that reports a temporary error to an `EventSource`. Such a client reconnects after the end of a stream, but
+/// gives up at any status other than 200 (HTML standard, section 9.2.2).
+pub(crate) fn retry_event(route: Route, http: &HttpRequest, problem: &Problem) -> Option<Bytes> {
+    let is_temporary =
+        matches!(problem.code.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS);
+    if route != Route::Watch || !is_temporary || !Media::EventStream.is_accepted(http.headers()) {
+        return None;
+    }
+    // By the letter of the standard, a new stream without an id makes the client forget its position.
+    let last_id = last_event_id(http.headers()).ok().flatten();
+    let position = last_id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    Some([position.as_bytes(), GREETING.as_bytes(), &watch_events::failure(problem)].concat().into())
 }
 
 /// Waiting for a revision of another cluster would skip all events up to it. The code is `compacted`, on which clients start over.

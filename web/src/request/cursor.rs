@@ -1,24 +1,41 @@
-//! Cursors of listings: opaque text that a client returns to get the next page.
+//! Cursors of listings: opaque text that a client returns to any node to get the next page.
 //!
 //! ```text
-//! version (u8), incarnation and number of the listing (u64 each, big endian), last key, CRC-32 of all before it
+//! version (u8), the fields in postcard, CRC-32 of all before it
 //! ```
-//! in base64url without padding. The checksum tells a truncated cursor from one with a shorter key.
+//! in base64url without padding. A client can forge a cursor, so it holds no rights.
 
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use base64::Engine;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use vaultdb_actors::ListingId;
-use vaultdb_kv::Key;
+use vaultdb_kv::limits::KEY_BYTES_MAX;
+use vaultdb_kv::{Consistency, Key, ListQuery, Revision, Search};
 
-const VERSION: u8 = 1;
-const HEAD_BYTES: usize = 1 + 8 + 8;
+const VERSION: u8 = 2;
 const CHECKSUM_BYTES: usize = 4;
+/// A larger query is left out, so that the cursor fits into a URL of 64 KiB beside the repeated parameters.
+const QUERY_BYTES_MAX: usize = 3 * KEY_BYTES_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cursor {
+    pub(crate) origin: Origin,
+    /// The view that the first node keeps for a while.
     pub(crate) listing: ListingId,
+    /// It has no `revision` and no `within`. Without a query, only the node with the view can continue.
+    pub(crate) query: Option<ListQuery>,
     /// Last key of the previous page.
     pub(crate) after: Key,
+}
+
+/// The state that the first page has read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The checksum of the cluster's id. In another cluster, the revision would mean another state.
+    pub(crate) cluster: u32,
+    pub(crate) revision: Revision,
+    pub(crate) consistency: Consistency,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,14 +45,35 @@ pub(crate) enum BadCursor {
     OtherVersion,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Fields<'a> {
+    origin: Origin,
+    incarnation: u64,
+    number: u64,
+    query: Option<QueryFields<'a>>,
+    after: &'a [u8],
+}
+
+/// An empty field is not given, as in a request.
+#[derive(Serialize, Deserialize)]
+struct QueryFields<'a> {
+    prefix: &'a [u8],
+    start: &'a [u8],
+    end: &'a [u8],
+    separator: &'a [u8],
+    text: &'a [u8],
+    other_text: &'a [u8],
+    ignores_case: bool,
+    reverse: bool,
+    keys_only: bool,
+}
+
 impl Cursor {
     pub(crate) fn encode(&self) -> String {
-        let key = self.after.as_bytes();
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + key.len() + CHECKSUM_BYTES);
-        bytes.push(VERSION);
-        bytes.extend_from_slice(&self.listing.incarnation.to_be_bytes());
-        bytes.extend_from_slice(&self.listing.number.to_be_bytes());
-        bytes.extend_from_slice(key);
+        let ListingId { incarnation, number } = self.listing;
+        let query = self.query.as_ref().map(QueryFields::of).filter(|query| query.bytes() <= QUERY_BYTES_MAX);
+        let fields = Fields { origin: self.origin, incarnation, number, query, after: self.after.as_bytes() };
+        let mut bytes = postcard::to_extend(&fields, vec![VERSION]).expect("plain data always serializes");
         let checksum = crc32fast::hash(&bytes);
         bytes.extend_from_slice(&checksum.to_be_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
@@ -51,12 +89,54 @@ impl Cursor {
         if *version != VERSION {
             return Err(BadCursor::OtherVersion);
         }
-        let (incarnation, rest) = rest.split_first_chunk().ok_or(BadCursor::Malformed)?;
-        let (number, key) = rest.split_first_chunk().ok_or(BadCursor::Malformed)?;
-        let after = Key::new(key.to_vec()).map_err(|_| BadCursor::Malformed)?;
-        let listing =
-            ListingId { incarnation: u64::from_be_bytes(*incarnation), number: u64::from_be_bytes(*number) };
-        Ok(Self { listing, after })
+        let Fields { origin, incarnation, number, query, after } =
+            postcard::from_bytes(rest).map_err(|_| BadCursor::Malformed)?;
+        Ok(Self {
+            origin,
+            listing: ListingId { incarnation, number },
+            query: query.map(QueryFields::into_query),
+            after: Key::new(after.to_vec()).map_err(|_| BadCursor::Malformed)?,
+        })
+    }
+}
+
+impl<'a> QueryFields<'a> {
+    fn of(query: &'a ListQuery) -> Self {
+        let mut texts = query.search.iter().flat_map(Search::texts);
+        Self {
+            prefix: &query.prefix,
+            start: &query.start,
+            end: query.end.as_deref().unwrap_or_default(),
+            separator: query.separator.as_deref().unwrap_or_default(),
+            text: texts.next().unwrap_or_default(),
+            other_text: texts.next().unwrap_or_default(),
+            ignores_case: query.search.as_ref().is_some_and(Search::ignores_case),
+            reverse: query.reverse,
+            keys_only: query.keys_only,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        [self.prefix, self.start, self.end, self.separator, self.text, self.other_text]
+            .map(<[u8]>::len)
+            .iter()
+            .sum()
+    }
+
+    fn into_query(self) -> ListQuery {
+        let given = |field: &'a [u8]| (!field.is_empty()).then_some(field);
+        ListQuery {
+            prefix: Bytes::copy_from_slice(self.prefix),
+            start: Bytes::copy_from_slice(self.start),
+            end: given(self.end).map(Bytes::copy_from_slice),
+            separator: given(self.separator).map(Bytes::copy_from_slice),
+            search: given(self.text)
+                .map(|text| Search::new(text, self.ignores_case).or(given(self.other_text))),
+            reverse: self.reverse,
+            keys_only: self.keys_only,
+            revision: None,
+            within: None,
+        }
     }
 }
 
@@ -64,12 +144,29 @@ impl Cursor {
 mod tests {
     use super::*;
 
+    fn cursor_after(key: &[u8]) -> Cursor {
+        let query = ListQuery {
+            prefix: "p".into(),
+            start: "s".into(),
+            end: Some("e".into()),
+            separator: Some("/".into()),
+            search: Some(Search::new(b"a b", true).or(Some(b"a+b"))),
+            reverse: true,
+            ..ListQuery::default()
+        };
+        Cursor {
+            origin: Origin { cluster: 1, revision: 7, consistency: Consistency::Lease },
+            listing: ListingId { incarnation: u64::MAX, number: 3 },
+            query: Some(query),
+            after: Key::new(key.to_vec()).expect("a key"),
+        }
+    }
+
     /// A cursor round-trips with any key and needs no percent-encoding.
     #[test]
     fn cursors_round_trip() {
         for key in [&b"k"[..], b"\0\xff/?&=+", &[b'k'; 4096]] {
-            let listing = ListingId { incarnation: u64::MAX, number: 3 };
-            let cursor = Cursor { listing, after: Key::new(key.to_vec()).expect("a key") };
+            let cursor = cursor_after(key);
             let text = cursor.encode();
             assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_'));
             assert_eq!(Cursor::decode(text.as_bytes()), Ok(cursor));
@@ -79,8 +176,7 @@ mod tests {
     /// A truncated or changed cursor is refused.
     #[test]
     fn damaged_cursors_are_refused() {
-        let listing = ListingId { incarnation: 1, number: 2 };
-        let text = Cursor { listing, after: Key::new("key").expect("a key") }.encode();
+        let text = cursor_after(b"key").encode();
         for end in 0..text.len() {
             assert_eq!(Cursor::decode(&text.as_bytes()[..end]), Err(BadCursor::Malformed), "{end}");
             let mut changed = text.clone().into_bytes();

@@ -6,9 +6,8 @@ use vaultdb_kv::{ListQuery, Revision, Search};
 
 use crate::problem::{Code, Problem};
 use crate::request::cursor::{BadCursor, Cursor};
-use crate::request::query::{
-    decode, find_bytes, find_flag, pairs, parse_bool, parse_bytes, parse_revision, set_once,
-};
+use crate::request::plus_sign::Readings;
+use crate::request::query::{decode, find_flag, pairs, parse_bool, parse_bytes, parse_revision, set_once};
 
 /// An empty key, prefix or cursor counts as not given.
 #[derive(Debug, Default)]
@@ -63,12 +62,13 @@ impl ListParams {
     /// Also reads the parameters of a search.
     pub(crate) fn parse_search(query: Option<&str>) -> Result<Self, Problem> {
         let params = Self::parse(query)?;
-        let text = find_bytes(query, "text")?.filter(|text| !text.is_empty());
+        let text = Readings::find(query, "text")?.filter(|text| !text.chosen.is_empty());
         if text.is_none() && params.cursor.is_none() {
             return Err(Problem::parameter("text", "is required and must not be empty"));
         }
         let ignores_case = find_flag(query, "ignore_case")?;
-        Ok(Self { search: text.map(|text| Search::new(&text, ignores_case)), ..params })
+        let search = text.map(|text| Search::new(&text.chosen, ignores_case).or(text.other.as_deref()));
+        Ok(Self { search, ..params })
     }
 
     /// The range that a new listing covers.
@@ -101,9 +101,9 @@ impl ListParams {
         let decoded = self.cursor.as_ref().map(|text| Cursor::decode(text)).transpose();
         decoded.map_err(|bad| match bad {
             BadCursor::Malformed => {
-                Problem::parameter("cursor", "is incomplete or was not created by this server")
+                Problem::parameter("cursor", "is incomplete or was not created by VaultDB")
             }
-            BadCursor::OtherVersion => cursor_expired(),
+            BadCursor::OtherVersion => cursor_expired("is from another release"),
         })
     }
 
@@ -134,10 +134,8 @@ impl ListParams {
     }
 }
 
-pub(crate) fn cursor_expired() -> Problem {
-    let detail =
-        "the cursor has expired, or is from another node or from before a restart: start the listing again";
-    Problem::new(Code::CursorExpired, detail)
+pub(crate) fn cursor_expired(reason: &str) -> Problem {
+    Problem::new(Code::CursorExpired, format!("the cursor {reason}: start the listing again"))
 }
 
 fn limit_out_of_range() -> Problem {

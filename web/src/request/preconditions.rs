@@ -5,6 +5,7 @@
 //! checks loses updates.
 
 use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use vaultdb_kv::etag::revision_of_etag;
 use vaultdb_kv::limits::CONDITION_TAGS_MAX;
 use vaultdb_kv::{Command, Condition, ConditionalWrite, IdempotencyKey, Revision, Write};
 
@@ -91,11 +92,7 @@ impl Preconditions {
 
 /// Whether `If-None-Match` of a read contains this revision. Tags of other servers are ignored.
 pub(crate) fn is_not_modified(headers: &HeaderMap, revision: Revision) -> bool {
-    let matches = |tag: &str| {
-        // Weak comparison (RFC 9110, section 13.1.2).
-        let tag = tag.strip_prefix("W/").unwrap_or(tag);
-        tag == "*" || unquote(tag).is_some_and(|digits| digits == revision.to_string())
-    };
+    let matches = |tag: &str| tag == "*" || revision_of_etag(tag) == Some(revision);
     let values = headers.get_all(IF_NONE_MATCH).filter_map(|value| value.to_str().ok());
     values.flat_map(|text| text.split(',')).any(|tag| matches(tag.trim()))
 }
@@ -121,7 +118,7 @@ enum Tags {
     Revisions(Vec<Revision>),
 }
 
-/// Reads `*` or a list of strong entity tags, which may span several header lines.
+/// Reads `*` or a list of entity tags, which may span several header lines.
 fn read_tags(headers: &HeaderMap, name: &HeaderName) -> Result<Tags, Problem> {
     let mut revisions = Vec::new();
     let mut wildcards = 0;
@@ -150,20 +147,8 @@ fn read_tags(headers: &HeaderMap, name: &HeaderName) -> Result<Tags, Problem> {
 /// Reads a revision in quotes.
 fn read_revision(name: &HeaderName, tag: &str) -> Result<Revision, Problem> {
     let shown = || tag.chars().take(64).collect::<String>().escape_debug().to_string();
-    if tag.starts_with("W/") {
-        return Err(invalid_header(name, format!("{} is a weak tag, a write needs a strong one", shown())));
-    }
-    // Tags are compared by character, so "07" is not "7".
-    let revision = unquote(tag).and_then(|digits| {
-        let revision: Revision = digits.parse().ok()?;
-        (revision.to_string() == digits).then_some(revision)
-    });
     let refused = || format!("{} is not a valid ETag: use \"<revision>\" in quotes", shown());
-    revision.ok_or_else(|| invalid_header(name, refused()))
-}
-
-fn unquote(tag: &str) -> Option<&str> {
-    tag.strip_prefix('"')?.strip_suffix('"')
+    revision_of_etag(tag).ok_or_else(|| invalid_header(name, refused()))
 }
 
 #[cfg(test)]
@@ -214,7 +199,7 @@ mod tests {
             "\"+7\"",
             "\"-1\"",
             "\"1\" \"2\"",
-            "W/\"3\"",
+            "W/3",
             "w/\"3\"",
             "*, \"3\"",
             "*,*",

@@ -4,12 +4,14 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
+use vaultdb_kv::etag::revision_of_etag;
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{Consistency, Freshness, Key, LeaseId, Revision, Ttl};
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::percent_decode;
+use crate::request::plus_sign::Readings;
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 const TIMEOUT_MAX: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS_MAX);
@@ -146,6 +148,15 @@ pub(crate) fn find_number(query: Option<&str>, name: &'static str) -> Result<Opt
     find(query, name, |value| parse_number(name, value))
 }
 
+/// Reads `changed_since`, which takes a revision or the `ETag` that has it.
+pub(crate) fn find_changed_since(query: Option<&str>) -> Result<Option<Revision>, Problem> {
+    find(query, "changed_since", |value| {
+        let text = decode(value)?;
+        let revision = number(&text).or_else(|| revision_of_etag(&text));
+        revision.ok_or_else(|| Problem::parameter("changed_since", "must be a whole number or an ETag"))
+    })
+}
+
 pub(crate) fn find_flag(query: Option<&str>, name: &'static str) -> Result<bool, Problem> {
     Ok(find(query, name, |value| parse_bool(name, value))?.unwrap_or(false))
 }
@@ -175,12 +186,12 @@ pub(crate) fn find<T>(
 }
 
 pub(crate) fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
-    percent_decode(value)
-        .map_err(|at| Problem::parameter(name, format!("has a malformed percent-encoding at byte {at}")))
+    Ok(Readings::parse(name, value)?.chosen)
 }
 
+/// The case does not matter, because the libraries of Python and .NET send `True`.
 pub(crate) fn parse_bool(name: &'static str, value: &str) -> Result<bool, Problem> {
-    match &*decode(value)? {
+    match decode(value)?.to_ascii_lowercase().as_str() {
         "true" => Ok(true),
         "false" => Ok(false),
         _ => Err(Problem::parameter(name, "must be true or false")),

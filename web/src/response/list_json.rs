@@ -4,6 +4,7 @@ use std::io::Write;
 
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
+use memchr::memchr2;
 use vaultdb_kv::{LeaseId, ListItem, Page, Revision};
 
 const PAGE_START: &[u8] = b"{\"items\":[";
@@ -17,8 +18,26 @@ pub(crate) fn push_element(item: &ListItem<'_>, out: &mut Vec<u8>) {
 
 /// Appends an item as a line of its own.
 pub(crate) fn push_line(item: &ListItem<'_>, out: &mut Vec<u8>) {
+    let start = out.len();
     push_object(item, out);
+    escape_line_breaks(out, start);
     out.push(b'\n');
+}
+
+/// Escapes the line breaks of Unicode in the JSON from `start` on. JSON allows them in a string, but requests and httpx would split
+/// a line of a stream there.
+pub(crate) fn escape_line_breaks(out: &mut Vec<u8>, start: usize) {
+    // In UTF-8, each of the three begins with one of these bytes.
+    if memchr2(0xC2, 0xE2, &out[start..]).is_none() {
+        return;
+    }
+    let mut json = String::from_utf8(out.split_off(start)).expect("JSON is UTF-8");
+    for (line_break, escape) in [('\u{85}', r"\u0085"), ('\u{2028}', r"\u2028"), ('\u{2029}', r"\u2029")] {
+        if json.contains(line_break) {
+            json = json.replace(line_break, escape);
+        }
+    }
+    out.extend_from_slice(json.as_bytes());
 }
 
 /// Completes the answer whose items [`push_element`] wrote.

@@ -10,8 +10,9 @@ use std::time::Instant;
 
 use actix_web::body::{BodyStream, BoxBody, None as NoBody};
 use actix_web::http::header::{
-    HeaderName, HeaderValue, ALLOW, CACHE_CONTROL, CONTENT_TYPE, CROSS_ORIGIN_RESOURCE_POLICY, ETAG,
-    REFERRER_POLICY, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+    HeaderMap, HeaderName, HeaderValue, ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE,
+    CROSS_ORIGIN_RESOURCE_POLICY, ETAG, REFERRER_POLICY, RETRY_AFTER, WWW_AUTHENTICATE,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::http::StatusCode;
 use actix_web::HttpResponse;
@@ -56,7 +57,7 @@ impl Media {
         match self {
             Media::Json => "application/json",
             Media::Ndjson => "application/x-ndjson",
-            Media::EventStream => "text/event-stream",
+            Media::EventStream => "text/event-stream; charset=utf-8",
             Media::Problem => "application/problem+json",
             Media::Raw => "application/octet-stream",
             Media::Text => "text/plain; charset=utf-8",
@@ -64,6 +65,19 @@ impl Media {
             Media::Html => "text/html; charset=utf-8",
         }
     }
+
+    /// Whether the header `Accept` has this type by its name. A wildcard does not count.
+    pub(crate) fn is_accepted(self, headers: &HeaderMap) -> bool {
+        let own = without_parameters(self.as_str());
+        let values = headers.get_all(ACCEPT).filter_map(|value| value.to_str().ok());
+        values
+            .flat_map(|value| value.split(','))
+            .any(|range| without_parameters(range).eq_ignore_ascii_case(own))
+    }
+}
+
+fn without_parameters(media: &str) -> &str {
+    media.split(';').next().unwrap_or_default().trim()
 }
 
 pub(crate) enum Content {

@@ -9,7 +9,7 @@ use vaultdb_actors::WatchEvents;
 use vaultdb_kv::{KeyEvent, Revision, Versioned};
 
 use crate::problem::{Code, Problem};
-use crate::response::list_json::{push_bytes, push_lease, INFALLIBLE};
+use crate::response::list_json::{escape_line_breaks, push_bytes, push_lease, INFALLIBLE};
 
 /// The longest `id` line, and the empty line after it.
 const ID_BYTES_MAX: usize = 26;
@@ -57,6 +57,7 @@ fn change(event: &KeyEvent, with_before: bool) -> Bytes {
         out.push(b'}');
     }
     out.extend_from_slice(b"}\n");
+    escape_line_breaks(&mut out, 0);
     out.into_boxed_slice().into()
 }
 

@@ -209,8 +209,7 @@ fn listings_end_at_the_grant() {
     assert_eq!(list(&format!("cursor={own}")).ok()["items"][0]["key"], "a/2");
     for range in ["", "prefix=b/&"] {
         let foreign = cursor_of(server.get(&format!("/v1/kv?{range}limit=1")).ok());
-        let problem = list(&format!("cursor={foreign}")).problem(410, "cursor_expired");
-        assert!(!problem.to_string().contains("b/"), "{problem}");
+        list(&format!("cursor={foreign}")).problem(403, "forbidden");
     }
 }
 

@@ -160,7 +160,7 @@ fn cluster_view() {
     assert_eq!(node(&once, "node0")["events"].as_array().unwrap().last().unwrap()["detail"], "</script><b>");
 
     let mut stream = Events::open(&server);
-    assert_eq!(stream.0.head.header("content-type"), Some("text/event-stream"));
+    assert_eq!(stream.0.head.header("content-type"), Some("text/event-stream; charset=utf-8"));
     assert_eq!(stream.0.head.header("cache-control"), Some("no-store"));
     let (name, first) = stream.next().unwrap();
     assert_eq!(name, "snapshot");

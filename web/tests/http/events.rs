@@ -22,7 +22,7 @@ struct Follower(Chunks);
 impl Follower {
     fn open(server: &TestServer, target: &str, head: &str) -> Self {
         let chunks = Chunks::get(server.conn(), target, &format!("{ACCEPT}{head}"));
-        assert_eq!(chunks.head.header("content-type"), Some("text/event-stream"));
+        assert_eq!(chunks.head.header("content-type"), Some("text/event-stream; charset=utf-8"));
         Self(chunks)
     }
 

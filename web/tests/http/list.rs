@@ -190,29 +190,62 @@ fn parameters_are_checked() {
     assert_eq!(refused.header("allow"), Some("GET, HEAD, DELETE"));
 }
 
-/// An expired cursor and one of another node are refused with advice to begin again.
+/// Each page is asked of two nodes, of which only the first has a view.
 #[test]
-fn cursors_expire() {
-    let (server, other) = (hundred(), hundred());
-    let cursor = |server: &TestServer| {
-        let page = server.get("/v1/kv?limit=1").ok();
-        format!("/v1/kv?cursor={}", next(&page))
-    };
-    let (old, foreign) = (cursor(&server), cursor(&other));
+fn another_node_continues_a_cursor_at_its_revision() {
+    for query in [
+        "kv?prefix=k1&start=k12&end=k19",
+        "kv?reverse=true&keys_only=true",
+        "kv?separator=1",
+        "search?text=K1&ignore_case=true",
+    ] {
+        let (first, other) = (hundred(), hundred());
+        let mut page = first.get(&format!("/v1/{query}&limit=3")).ok();
+        assert!(page["next"].is_string(), "{query}");
+        other.put("/v1/kv/k17", "changed").ok();
+        other.delete("/v1/kv/k18").ok();
+        while let Some(cursor) = page["next"].as_str() {
+            let target = format!("/v1/kv?limit=3&cursor={cursor}");
+            let continued = other.get(&target);
+            assert_eq!(continued.header("vault-consistency"), Some("linearizable"));
+            page = continued.ok();
+            assert_eq!(page, first.get(&target).ok(), "{query}");
+        }
+        wait_views(&other, 0);
+    }
+}
+
+#[test]
+fn a_cursor_needs_its_view_only_after_a_compaction() {
+    let server = hundred();
+    let cursor = || format!("/v1/kv?limit=1&cursor={}", next(&server.get("/v1/kv?limit=1").ok()));
+    let evicted = cursor();
+    let kept: Vec<String> = (0..PAGED_LISTINGS_MAX).map(|_| cursor()).collect();
+    wait_views(&server, PAGED_LISTINGS_MAX);
+    server.get(&evicted).ok();
+    TestServer::start().get(&format!("{evicted}&timeout=20ms")).problem(503, "behind");
+
+    server.put("/v1/kv/later", "").ok();
+    server.post("/v1/compact", r#"{"revision":3}"#).ok();
+    server.get(&evicted).problem(410, "cursor_expired");
+    server.get(&kept[0]).ok();
     server.on_node(|node| node.listings().sweep(Instant::now() + LISTING_IDLE_MAX));
     wait_views(&server, 0);
-    for target in [&old, &foreign] {
-        let problem = server.get(target).problem(410, "cursor_expired");
-        assert!(problem["detail"].as_str().unwrap().contains("start the listing again"), "{problem}");
-        assert!(problem.get("applied").is_none());
-    }
-    other.get(&foreign).ok();
+    let problem = server.get(&kept[0]).problem(410, "cursor_expired");
+    assert!(problem["detail"].as_str().unwrap().contains("start the listing again"), "{problem}");
+}
 
-    let first = cursor(&server);
-    let later: Vec<String> = (0..PAGED_LISTINGS_MAX).map(|_| cursor(&server)).collect();
-    server.get(&first).problem(410, "cursor_expired");
-    server.get(&later[0]).ok();
-    wait_views(&server, PAGED_LISTINGS_MAX);
+#[test]
+fn the_longest_parameters_can_be_repeated_beside_their_cursor() {
+    let servers = [TestServer::start(), TestServer::start()];
+    for (server, last) in servers.iter().flat_map(|server| [(server, 1), (server, 2)]) {
+        server.put(&format!("/v1/kv/{}{last}", "k".repeat(4095)), [0xff; 19_000]).ok();
+    }
+    for (text_bytes, status_elsewhere) in [(12 << 10, 200), (19_000, 410)] {
+        let search = format!("/v1/search?limit=1&text={}", "%FF".repeat(text_bytes));
+        let second = format!("{search}&cursor={}", next(&servers[0].get(&search).ok()));
+        assert_eq!(servers.each_ref().map(|server| server.get(&second).status), [200, status_elsewhere]);
+    }
 }
 
 /// `HEAD` has the headers of `GET` except for the length, and opens no view.

@@ -93,7 +93,7 @@ fn malformed_preconditions() {
     let server = TestServer::start();
     let long = "k".repeat(129);
     for (name, value) in [
-        ("if-match", "W/\"1\""),
+        ("if-match", "W/1"),
         ("if-match", "1"),
         ("if-none-match", "\"x\""),
         ("if-none-match", "*, \"1\""),

@@ -83,5 +83,6 @@ fn a_search_sees_only_what_its_caller_may_read() {
         |query: &str| server.conn_with(&token).call("GET", &format!("/v1/search?text=x&{query}"), "", None);
     ask("prefix=b").problem(403, "forbidden");
     let foreign = server.get("/v1/search?text=x&limit=2").ok();
-    ask(&format!("cursor={}", foreign["next"].as_str().unwrap())).problem(410, "cursor_expired");
+    let rest = ask(&format!("limit=1&cursor={}", foreign["next"].as_str().unwrap())).ok();
+    assert_eq!(rest["items"][0]["key"], "c/1", "the cursor of an admin gives no rights");
 }

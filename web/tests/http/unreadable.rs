@@ -1,4 +1,4 @@
-//! Requests that actix-web cannot read as HTTP: a bare error, and the connection is closed.
+//! Requests that actix-web cannot read as HTTP: the error says why, and the connection is closed.
 
 use std::io::Write;
 use std::time::Duration;
@@ -6,9 +6,8 @@ use std::time::Duration;
 use crate::client::Conn;
 use crate::server::TestServer;
 
-fn assert_refused(conn: &mut Conn, status: u16) {
-    let answer = conn.read(false);
-    assert_eq!((answer.status, answer.body.len()), (status, 0), "{answer:?}");
+fn assert_refused(conn: &mut Conn, status: u16, code: &str) {
+    assert_eq!(conn.read(false).problem(status, code)["applied"], "no");
     assert!(conn.is_closed());
 }
 
@@ -19,6 +18,7 @@ fn malformed_requests() {
     let requests = [
         b"\x16\x03\x01\x02\x00".as_slice(),
         b"GET",
+        b"POST /v1/incr/a HTTP/1.0",
         b"GET / HTTP/9.9\r\nHost: x",
         b"GET / HTTP/1.1",
         b"GET / HTTP/1.1\r\nHost: localhost\r\nHost: localhost",
@@ -31,11 +31,14 @@ fn malformed_requests() {
         b"POST /key HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nTransfer-Encoding: chunked",
         long_target.as_bytes(),
     ];
-    for request in requests {
+    for (request, is_second) in requests.into_iter().flat_map(|request| [(request, false), (request, true)]) {
         let mut conn = server.conn();
+        if is_second {
+            conn.call("GET", "/v1/kv?limit=0", "", None).problem(400, "invalid_parameter");
+        }
         conn.write_all(request).unwrap();
         conn.write_all(b"\r\n\r\n").unwrap();
-        assert_refused(&mut conn, 400);
+        assert_refused(&mut conn, 400, "malformed_request");
     }
 }
 
@@ -49,7 +52,8 @@ fn malformed_after_valid() {
     conn.write_all(b"GET\r\n\r\n").unwrap();
     assert_eq!(conn.read(false).body, b"1");
     assert_eq!(conn.read(false).body, b"1");
-    assert_refused(&mut conn, 400);
+    assert_eq!(conn.read(false).status, 400);
+    assert!(conn.is_closed());
 }
 
 /// A body with broken framing is refused, and nothing is written.
@@ -71,9 +75,18 @@ fn heads_too_large_or_too_slow() {
     let mut conn = server.conn();
     conn.write_all(b"GET / HTTP/1.1\r\nx: ").unwrap();
     conn.write_all(&[b'x'; 140_000]).unwrap();
-    assert_eq!(conn.read(false).status, 431);
+    conn.read(false).problem(431, "headers_too_large");
 
     let mut slow = server.conn();
     slow.write_all(b"GET / HT").unwrap();
-    assert_refused(&mut slow, 408);
+    assert_refused(&mut slow, 408, "request_timeout");
+}
+
+/// A large value is written in pieces, of which each begins with this text.
+#[test]
+fn a_value_that_looks_like_a_refusal_is_not_replaced() {
+    let server = TestServer::start();
+    let value = b"HTTP/1.1 400 Bad".repeat(1 << 16);
+    server.put("/v1/kv/a", &value).ok();
+    assert!(server.get("/v1/kv/a").body == value);
 }

@@ -54,7 +54,7 @@ fn events_have_the_documented_format() {
         server.fake.set(|behavior| behavior.clock_ms = Some(77));
         let [with_before, without] =
             ["before=true&until=4", "until=4"].map(|query| open(server.conn(), query));
-        assert_eq!(without.head.header("content-type"), Some("text/event-stream"));
+        assert_eq!(without.head.header("content-type"), Some("text/event-stream; charset=utf-8"));
         server.post("/key", r#"{"a":"1\n","b":""}"#).ok();
         server.put("/v1/kv/%FF", [0xfe]).ok();
         server.delete("/v1/kv/a").ok();

@@ -29,13 +29,17 @@ use crate::worker::{Client, Worker};
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 const METRICS: &str = "/metrics";
-const OTHER_PORT: &str =
-    "this port serves etcd's API: for VaultDB's commands and dashboard, start the node with \
-                          VAULTDB_HADDR=localhost:11000, and use that address";
+const OPEN_HTTP_PORT: &str = "start the node with VAULTDB_HADDR=localhost:11000, and use that address";
+const USE_HTTP_PORT: &str = "use the node's HTTP port (--haddr), by default 11000";
 
 /// Whether the path reveals nothing and changes nothing, so that it may be asked under any host name.
 pub(crate) fn is_public(path: &str) -> bool {
     matches!(path, "/health" | "/version") || Probe::find(path, "").is_some()
+}
+
+/// HAProxy's health check sends `OPTIONS`, unless its configuration names a method.
+pub(crate) fn is_probe_method(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::OPTIONS)
 }
 
 pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request<Incoming>) -> Answer {
@@ -53,7 +57,7 @@ pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request
     let request = request.map(drop);
     let (outbox, path, query) =
         (&client.outbox, request.uri().path(), request.uri().query().unwrap_or_default());
-    if request.method() != Method::GET && (is_public(path) || path == METRICS) {
+    if !is_probe_method(request.method()) && (is_public(path) || path == METRICS) {
         return plain(outbox, StatusCode::METHOD_NOT_ALLOWED);
     }
     match path {
@@ -74,18 +78,21 @@ pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request
                 let (status, lines) = probe.run(&worker.node).await;
                 text(outbox, status, PLAIN_TEXT, lines)
             }
-            None if worker.node.mode().is_etcd()
-                && (matches!(path, "/" | "/status") || path.starts_with("/v1/")) =>
-            {
-                document(
-                    outbox,
-                    StatusCode::NOT_FOUND,
-                    &json!({ "code": "no_such_route", "detail": OTHER_PORT }),
-                )
+            // etcd accepts this method on every path.
+            None if request.method() == Method::OPTIONS => plain(outbox, StatusCode::OK),
+            None if is_of_http_port(path) => {
+                let advice = if worker.node.mode().is_etcd() { OPEN_HTTP_PORT } else { USE_HTTP_PORT };
+                let detail =
+                    format!("this port serves etcd's API: for VaultDB's commands and dashboard, {advice}");
+                document(outbox, StatusCode::NOT_FOUND, &json!({ "code": "no_such_route", "detail": detail }))
             }
             None => plain(outbox, StatusCode::NOT_FOUND),
         },
     }
+}
+
+fn is_of_http_port(path: &str) -> bool {
+    matches!(path, "/" | "/status" | "/key") || path.starts_with("/v1/") || path.starts_with("/key/")
 }
 
 async fn check(worker: &Worker, query: &str) -> Result<(), String> {
