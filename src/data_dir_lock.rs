@@ -7,17 +7,20 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::{absolute, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{flock, FlockOperation, OFlags};
 use rustix::io::Errno;
+use rustix::process::{getegid, geteuid};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vaultdb_kv::pinned_path;
 
 const LOCK_FILE: &str = "LOCK";
+const LINK_PROBE_FILE: &str = "LOCK.link";
+const STORE_DIR: &str = "rocksdb";
 const DIRECTORY_MODE: u32 = 0o700;
 /// Permissions of other users than the owner.
 const OTHERS: u32 = 0o077;
@@ -35,9 +38,9 @@ pub struct DataDirLock {
 
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    #[error("cannot create the data directory \"{}\": {source}", path.display())]
+    #[error("cannot create the data directory \"{}\": {source}{}", path.display(), advice(path, source))]
     Create { path: PathBuf, source: io::Error },
-    #[error("cannot lock the data directory \"{}\": {source}", path.display())]
+    #[error("cannot lock the data directory \"{}\": {source}{}", path.display(), advice(path, source))]
     Lock { path: PathBuf, source: io::Error },
     #[error("the data directory \"{}\" is in use by another vaultdb{}", path.display(), holder(*pid))]
     InUse { path: PathBuf, pid: Option<u32> },
@@ -47,10 +50,71 @@ pub enum LockError {
         path.display()
     )]
     Moved { path: PathBuf },
+    #[error(
+        "the file system of the data directory \"{}\" has no hard links, which snapshots need: put the directory on another one, \
+         such as ext4, XFS or a Docker volume",
+        path.display()
+    )]
+    NoHardLinks { path: PathBuf },
 }
 
 fn holder(pid: Option<u32>) -> String {
     pid.map_or_else(String::new, |pid| format!(" (process {pid})"))
+}
+
+fn advice(data_dir: &Path, error: &io::Error) -> String {
+    let owner = explain_owner(data_dir).filter(|_| error.kind() == io::ErrorKind::PermissionDenied);
+    owner.map_or_else(String::new, |owner| format!("; {owner}"))
+}
+
+/// Names the user who owns the directory in place of this one, and the command that changes that. Docker creates the directory of
+/// a bind mount for root.
+fn explain_owner(data_dir: &Path) -> Option<String> {
+    let (user, group) = (geteuid(), getegid());
+    if user.is_root() {
+        return None;
+    }
+    let data_dir = absolute(data_dir).ok()?;
+    let nearest = data_dir.ancestors().find(|path| path.exists())?;
+    // After one start as root, the directory is still this user's, but its files are not.
+    let (path, owner) = [nearest, &data_dir.join(LOCK_FILE)].into_iter().find_map(|path| {
+        let owner = fs::metadata(path).ok()?.uid();
+        (owner != user.as_raw()).then(|| (path.display().to_string(), owner))
+    })?;
+    let owner = if owner == 0 { "root".to_owned() } else { format!("user {owner}") };
+    let (user, group, shown) = (user.as_raw(), group.as_raw(), data_dir.display());
+    let create = if nearest == data_dir { String::new() } else { format!("mkdir -p \"{shown}\" && ") };
+    Some(format!(
+        "\"{path}\" belongs to {owner}, and the node runs as user {user}: as root, run {create}chown -R {user}:{group} \"{shown}\" \
+         (for a bind mount, with the path on the host)"
+    ))
+}
+
+fn warn_of_other_users(data_dir: &Path) {
+    let path = data_dir.display();
+    // If the directory is another user's, `chmod` alone would lock the node out.
+    let first = explain_owner(data_dir).map_or_else(String::new, |owner| format!("{owner}, and then "));
+    log::warn!("other users can access the data directory \"{path}\": {first}run chmod -R go= \"{path}\"");
+}
+
+/// Refuses a new directory in which the node would take writes, and then fail at its first snapshot. The caller holds the lock.
+fn check_hard_links(data_dir: &Path) -> Result<(), LockError> {
+    let link = data_dir.join(LINK_PROBE_FILE);
+    let linked = fs::hard_link(data_dir.join(LOCK_FILE), &link);
+    // This also removes a link that a crash has left behind. One that stays does no harm.
+    let _ = fs::remove_file(link);
+    // Other errors, such as that of a full disk, say nothing about the kind of file system.
+    let errno = linked.err().and_then(|error| Errno::from_io_error(&error));
+    if !matches!(errno, Some(Errno::PERM | Errno::NOTSUP | Errno::NOSYS)) {
+        return Ok(());
+    }
+    let error = LockError::NoHardLinks { path: data_dir.into() };
+    // Data that an earlier release has stored there must still open.
+    if data_dir.join(STORE_DIR).exists() {
+        log::error!("{error}");
+        return Ok(());
+    }
+    Err(error)
 }
 
 impl DataDirLock {
@@ -80,10 +144,6 @@ impl DataDirLock {
 
     fn acquire(data_dir: &Path) -> Result<Self, LockError> {
         let mode = create(data_dir).map_err(|source| LockError::Create { path: data_dir.into(), source })?;
-        if mode & OTHERS != 0 {
-            let path = data_dir.display();
-            log::warn!("other users can access the data directory \"{path}\": run chmod -R go= \"{path}\"");
-        }
         let failed = |source| LockError::Lock { path: data_dir.into(), source };
         let directory = File::open(data_dir).map_err(failed)?;
         let mut file = OpenOptions::new()
@@ -96,6 +156,10 @@ impl DataDirLock {
             .open(pinned(&directory, data_dir).join(LOCK_FILE))
             .map_err(failed)?;
         lock(&mut file, FlockOperation::NonBlockingLockExclusive, data_dir)?;
+        check_hard_links(data_dir)?;
+        if mode & OTHERS != 0 {
+            warn_of_other_users(data_dir);
+        }
         // Only for people: the lock also holds without it, such as on a full disk.
         if let Err(error) = write_pid(&mut file) {
             log::warn!("cannot write the process id to {}: {error}", data_dir.join(LOCK_FILE).display());

@@ -154,8 +154,8 @@ class Session:
 
 def _subcommands(help_text: str, command: list[str]) -> list[str]:
     """Release 0.1.0 has those of the top level only in its usage lines."""
-    listed = re.search(r"^Commands:\n((?: .*\n)+)", help_text, re.MULTILINE)
-    names = re.findall(r"^  (\w+)", listed[1], re.MULTILINE) if listed else []
+    listed = "".join(re.findall(r"^Commands.*:\n((?: .*\n)+)", help_text, re.MULTILINE))
+    names = re.findall(r"^  (\w+)", listed, re.MULTILINE)
     if not listed and not command:
         names = re.findall(r"^ +vaultdb ([a-z]+)", help_text, re.MULTILINE)
     return [name for name in dict.fromkeys(names) if name != "help"]

@@ -60,6 +60,21 @@ pub fn move_command_first(root: &clap::Command, args: &mut [OsString]) -> String
     names.join(" ")
 }
 
+/// Turns `--prefix=X` into `--prefix X` for the commands whose `--prefix` is a switch, such as `del`. The command must come first.
+pub fn split_prefix_switch(root: &clap::Command, args: &mut Vec<OsString>) {
+    let Some(command) = args.first().and_then(|word| root.find_subcommand(word)) else { return };
+    let is_switch = |flag: &clap::Arg| flag.get_long() == Some("prefix") && !flag.get_action().takes_values();
+    if !command.get_arguments().any(is_switch) {
+        return;
+    }
+    let mut flags = args.iter().take_while(|arg| *arg != "--").enumerate();
+    let given = flags.find_map(|(at, arg)| Some((at, arg.as_bytes().strip_prefix(b"--prefix=")?.to_vec())));
+    // On its own, a value with a leading dash would become a flag.
+    if let Some((at, prefix)) = given.filter(|(_, prefix)| !prefix.starts_with(b"-")) {
+        args.splice(at..=at, ["--prefix".into(), OsString::from_vec(prefix)]);
+    }
+}
+
 /// How many arguments at the start are client flags and their values.
 fn leading_client_flags(args: &[OsString]) -> usize {
     let mut count = 0;
@@ -108,9 +123,9 @@ fn similar_command<'a>(root: &'a clap::Command, word: &str) -> Option<&'a str> {
     (typos <= name.len().div_ceil(LETTERS_PER_TYPO)).then_some(name)
 }
 
-const LATER_COMMANDS: [&str; 18] = [
+const LATER_COMMANDS: [&str; 19] = [
     "check", "config", "cp", "du", "etcd", "follow", "grep", "history", "incr", "leader", "lease", "log",
-    "mv", "quota", "role", "run", "top", "user",
+    "mv", "quota", "role", "run", "top", "user", "version",
 ];
 
 #[derive(Parser)]

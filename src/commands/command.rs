@@ -5,13 +5,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use vaultdb_config::Config;
 
 use crate::commands::access::token::TokenArgs;
 use crate::commands::arguments::{
-    move_command_first, node_in_directory, refuse_unknown_command, suggested_commands, with_two_dashes,
+    move_command_first, node_in_directory, refuse_unknown_command, split_prefix_switch, suggested_commands,
+    with_two_dashes,
 };
 use crate::commands::backup::BackupArgs;
 use crate::commands::block_on::block_on;
@@ -22,6 +23,7 @@ use crate::commands::cluster::dev::Dev;
 use crate::commands::cluster::probe::ProbeArgs;
 use crate::commands::cluster::recover::RecoverArgs;
 use crate::commands::etcd::{Etcd, EtcdArgs};
+use crate::commands::help::with_grouped_commands;
 use crate::commands::node_args::NodeArgs;
 use crate::commands::output::print;
 use crate::commands::restore::{restorer, RestoreArgs};
@@ -42,7 +44,6 @@ struct CommandLine {
     node: NodeArgs,
 }
 
-// In the order of the help.
 #[derive(Debug, Subcommand)]
 pub enum CommandArgs {
     Dev(Dev),
@@ -56,6 +57,8 @@ pub enum CommandArgs {
     Etcd(EtcdArgs),
     Probe(ProbeArgs),
     Bench(BenchArgs),
+    /// Prints the version.
+    Version,
     /// Prints the completion script for a shell.
     Completions {
         shell: Shell,
@@ -92,7 +95,10 @@ impl Command {
             return Ok(Command::RunNode(Box::new(node.config(env)?)));
         }
         refuse_unknown_command(&suggested_commands(&root, &env), &args, &env)?;
-        match CommandLine::try_parse_from([root.get_name().into()].into_iter().chain(args)) {
+        split_prefix_switch(&root, &mut args);
+        args.insert(0, root.get_name().into());
+        let matches = with_grouped_commands(root).try_get_matches_from(args);
+        match matches.and_then(|matches| CommandLine::from_arg_matches(&matches)) {
             Ok(CommandLine { command: Some(command), .. }) => Ok(Command::Named(command.into(), env)),
             Ok(CommandLine { command: None, node }) => Ok(Command::RunNode(Box::new(node.config(env)?))),
             Err(error) => help_or_mistake(&error, &name),
@@ -133,6 +139,7 @@ impl CommandArgs {
             },
             Self::Probe(args) => args.check(&env)?.run(),
             Self::Bench(args) => args.plan(&env).map_err(Failure::usage)?.run(),
+            Self::Version => print(CommandLine::command().render_version()),
             Self::Completions { shell } => Command::Print(completions(CommandLine::command(), shell)).run(),
             Self::Man { dir } => write_man_pages(CommandLine::command(), &dir),
         }
@@ -257,6 +264,27 @@ mod tests {
         let Ok(Command::Print(help)) = parse_line(&["--help"], &[]) else { panic!("no help") };
         for flag in ["--id", "--haddr", "--raddr", "--join", "--inmem", "--advertise-haddr", "--config"] {
             assert!(help.contains(flag), "{flag}");
+        }
+    }
+
+    #[test]
+    fn the_help_has_each_command_in_one_group() {
+        let Ok(Command::Print(help)) = parse_line(&["--help"], &[]) else { panic!("no help") };
+        for name in CommandLine::command().get_subcommands().map(clap::Command::get_name) {
+            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_guessed_command_does_not_replace_the_directory_of_the_settings() {
+        let settings = [("VAULTDB_DATA_DIR", "/d")];
+        for word in ["server", "agent", "start", "serve", "run"] {
+            for args in [[word, "-id", "n"], ["-id", "n", word]] {
+                assert!(refused(&args, &settings).contains("the settings name \"/d\""), "{args:?}");
+                assert!(config(&args).notices.concat().contains(&format!("./{word}")), "{args:?}");
+            }
+            assert!(parse_line(&["-id", "n", &format!("./{word}")], &settings).is_ok());
+            assert!(parse_line(&["-id", "n", word], &[("VAULTDB_DATA_DIR", &format!("./{word}"))]).is_ok());
         }
     }
 

@@ -12,6 +12,7 @@ mod data;
 mod etcd;
 mod etcd_access;
 mod export;
+mod help;
 mod import;
 mod moment;
 mod node_args;

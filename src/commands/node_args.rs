@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::iter::once;
-use std::path::Path;
+use std::path::{absolute, Path};
 
 use clap::{value_parser, Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use vaultdb_config::{Config, FileText, FlagValue, Sources};
@@ -32,6 +32,9 @@ Examples:
 Run each node in its own terminal. On several machines, add --cluster-secret-file: see docs/operate/security.md.
 
 Exit codes: 0 clean stop, 2 usage or configuration, 70 fatal error (restart the node), 1 anything else.";
+
+/// Other servers are started with these commands.
+const SERVER_COMMANDS: [&str; 5] = ["server", "agent", "start", "serve", "run"];
 
 struct Flag {
     name: &'static str,
@@ -206,8 +209,36 @@ impl NodeArgs {
         let home = variable(&env, "HOME").cloned();
         let file = file.as_ref().map(|(path, text)| FileText { path, text });
         let sources = Sources { mode: NodeMode::Native, file, env, flags };
+        let notice = check_guessed_command(&sources)?;
         let mut config = vaultdb_config::load(sources).map_err(Failure::usage)?;
+        config.notices.extend(notice);
         resolve_paths(&mut config, home.as_deref()).map(|()| config)
+    }
+}
+
+/// Handles a data directory that was probably meant as a command, as in `vaultdb server --config FILE`. Returns a warning.
+///
+/// # Errors
+/// If the node would begin empty in that directory, although the settings name another.
+fn check_guessed_command(sources: &Sources<'_>) -> Result<Option<String>, Failure> {
+    let (given, flags): (Vec<_>, Vec<_>) =
+        sources.flags.iter().cloned().partition(|flag| flag.key == "data_dir");
+    let Some(word) = SERVER_COMMANDS.into_iter().find(|word| given.iter().any(|flag| flag.value == *word))
+    else {
+        return Ok(None);
+    };
+    let without_word = vaultdb_config::load(Sources { flags, env: sources.env.clone(), ..*sources }).ok();
+    let named = without_word.filter(|config| !config.inmem).map(|config| config.data_dir);
+    let other = named.filter(|named| absolute(named).ok() != absolute(word).ok());
+    match other.filter(|_| !Path::new(word).exists()) {
+        Some(other) => Err(Failure::usage(format!(
+            "a node starts without a command, so \"{word}\" would be a new data directory, but the settings name \"{}\": \
+             leave the word out, or write ./{word}",
+            other.display()
+        ))),
+        None => Ok(Some(format!(
+            "a node starts without a command, so \"{word}\" is its data directory: if you mean that, write ./{word}"
+        ))),
     }
 }
 

@@ -87,6 +87,25 @@ pub fn warn_and_ask(warnings: impl IntoIterator<Item = String>, yes: bool) -> Re
     confirm_unless(yes || count == 0, "go on")
 }
 
+/// Prints a hint if a prefix that has matched nothing looks like a pattern.
+pub fn explain_no_match(prefix: &[u8]) {
+    if prefix.contains(&b'*') {
+        remark(
+            "* is no wildcard: a prefix is plain text, and covers all keys that begin with it, as in app/",
+        );
+    }
+}
+
+/// Prints a hint if a key that does not exist looks like a folder or a pattern.
+pub fn explain_missing_key(command: &str, key: &[u8]) {
+    // Only a final `*` means the same as a prefix. The hint for `app/*/tmp` would delete far more than was meant.
+    let prefix = key.strip_suffix(b"*").or(key.ends_with(b"/").then_some(key));
+    if let Some(prefix) = prefix.filter(|prefix| !prefix.is_empty()) {
+        let prefix = shell_word(prefix);
+        remark(&format!("for all keys that begin with {prefix}, run: vaultdb {command} --prefix {prefix}"));
+    }
+}
+
 fn lacks_separator(prefix: &[u8]) -> bool {
     prefix.last().is_some_and(|last| !last.is_ascii_punctuation())
 }

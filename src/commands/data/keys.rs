@@ -1,8 +1,9 @@
 //! `vaultdb get`, `put`, `incr` and `del`. Keys and values keep every byte, except on their way to a terminal.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal, Read};
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
@@ -16,10 +17,10 @@ use vaultdb_kv::{Key, KeyBounds, LeaseId, Revision};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::listing::print_listing;
 use crate::commands::output::{
-    count_keys, for_stdout, is_terminal, print, remark, show_key, to_json, Output,
+    count_keys, for_stdout, is_terminal, print, remark, shell_word, show_key, to_json, Output,
 };
 use crate::commands::pages::Paged;
-use crate::commands::prefix::{find_neighbors, warn_and_ask};
+use crate::commands::prefix::{explain_missing_key, explain_no_match, find_neighbors, warn_and_ask};
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
 use crate::input_file::take_stdin;
@@ -108,10 +109,10 @@ impl GetArgs {
             (cluster.at(self.from.revision), self.key.into_vec(), self.cluster.output);
         if self.prefix {
             if let Some(saved) = self.from.read(&KeyBounds::prefix(&key)).await? {
-                return print_listing(saved.revision, Paged(saved.items()?), output).await;
+                return print_listing(&key, saved.revision, Paged(saved.items()?), output).await;
             }
-            let listing = cluster.list(key).await?;
-            return print_listing(listing.revision(), listing, output).await;
+            let listing = cluster.list(&key).await?;
+            return print_listing(&key, listing.revision(), listing, output).await;
         }
         let key = Key::new(key).map_err(|error| Failure::usage(format!("invalid <KEY>: {error}")))?;
         let key = key.as_bytes();
@@ -119,8 +120,10 @@ impl GetArgs {
             Some(saved) => saved.entries()?.next().transpose()?.map(|(_, state)| state),
             None => cluster.get(key).await?,
         };
-        let Versioned { value, revision, lease, .. } =
-            found.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
+        let Some(Versioned { value, revision, lease, .. }) = found else {
+            explain_missing_key("get", key);
+            return Err(Failure::KeyNotFound(show_key(key)));
+        };
         match output {
             Output::Json => {
                 print(to_json(&Item { key: key.to_vec().into(), value: Some(value), revision, lease }) + "\n")
@@ -140,6 +143,7 @@ impl GetArgs {
 
 impl PutArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        explain_file_name(&self.key, &self.value);
         let value = if self.value == "-" { read_value()? } else { self.value.into_vec() };
         let condition = match self.if_revision {
             Some(revision) => Condition::Revision(revision),
@@ -153,6 +157,15 @@ impl PutArgs {
         }
         let revision = cluster.put_if(self.key.as_bytes(), value, condition).await?;
         self.cluster.output.print(&format!("stored at revision {revision}"), &json!({ "revision": revision }))
+    }
+}
+
+/// curl and Consul read the value `@NAME` from a file. Here it is a value like any other, which scripts rely on.
+fn explain_file_name(key: &Key, value: &OsStr) {
+    let name = value.as_bytes().strip_prefix(b"@");
+    if let Some(name) = name.filter(|name| Path::new(OsStr::from_bytes(name)).is_file()) {
+        let (key, name) = (shell_word(key.as_bytes()), shell_word(name));
+        remark(&format!("the value is the text @{name}; to store the file, run: vaultdb put {key} < {name}"));
     }
 }
 
@@ -186,11 +199,17 @@ impl DelArgs {
             let neighbors = find_neighbors(cluster, self.key.as_bytes()).await;
             warn_and_ask(neighbors.map_err(WriteError::NotApplied)?, self.yes)?;
             let answer = cluster.delete_prefix(self.key.as_bytes()).await?;
+            if answer.deleted == 0 {
+                explain_no_match(self.key.as_bytes());
+            }
             let text = format!("deleted {} at revision {}", count_keys(answer.deleted), answer.revision);
             return self.cluster.output.print(&text, &answer);
         }
         let condition = self.if_revision.map_or(Condition::Always, Condition::Revision);
         let answer = cluster.delete_if(self.key.as_bytes(), condition).await?;
+        if !answer.deleted {
+            explain_missing_key("del", self.key.as_bytes());
+        }
         let text = match answer.deleted {
             true => format!("deleted at revision {}", answer.revision),
             false => "the key did not exist".to_owned(),

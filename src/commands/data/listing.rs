@@ -10,7 +10,7 @@ use vaultdb_kv::{KeyBounds, Revision};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_key, to_json, Output};
 use crate::commands::pages::{Paged, Pages};
-use crate::commands::prefix::PrefixArgs;
+use crate::commands::prefix::{explain_no_match, PrefixArgs};
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
 
@@ -36,14 +36,14 @@ impl ListingArgs {
         if let Some(saved) = self.from.read(&KeyBounds::prefix(prefix)).await? {
             let separator = if self.folders { self.separator.as_bytes() } else { b"" };
             let names = Paged(names(saved.items()?, prefix.len(), separator));
-            return print_listing(saved.revision, names, self.cluster.output).await;
+            return print_listing(prefix, saved.revision, names, self.cluster.output).await;
         }
         let listing = if self.folders {
             cluster.list_folder(prefix, self.separator.as_bytes()).await?
         } else {
             cluster.list_keys(prefix).await?
         };
-        print_listing(listing.revision(), listing, self.cluster.output).await
+        print_listing(prefix, listing.revision(), listing, self.cluster.output).await
     }
 }
 
@@ -71,6 +71,7 @@ fn names<'a>(
 
 /// A line for each key, with its value if the listing has values.
 pub async fn print_listing(
+    prefix: &[u8],
     revision: Revision,
     listing: impl Pages<Item>,
     output: Output,
@@ -79,7 +80,11 @@ pub async fn print_listing(
         Some(value) => format!("{} = {}\n", show_key(&item.key), show_key(value)),
         None => show_key(&item.key) + "\n",
     };
-    print_items(revision, listing, output, line).await.map(drop)
+    let has_items = print_items(revision, listing, output, line).await?;
+    if !has_items {
+        explain_no_match(prefix);
+    }
+    Ok(())
 }
 
 /// Returns whether there were any items.

@@ -28,7 +28,8 @@ fn examples_of(command: &[&str]) -> Vec<String> {
     let help = String::from_utf8(succeeds(vaultdb().args(command).arg("--help"))).unwrap();
     let lines = lines_under(&help, "Example").filter(|line| !line.starts_with('#'));
     let mut examples: Vec<String> = lines.map(str::to_owned).collect();
-    let names = lines_under(&help, "Commands:").filter_map(|line| line.split(' ').next());
+    let groups = help.split("\n\n").flat_map(|paragraph| lines_under(paragraph, "Commands"));
+    let names = groups.filter_map(|line| line.split(' ').next());
     for name in names.filter(|name| !["", "help"].contains(name)) {
         examples.extend(examples_of(&[command, &[name]].concat()));
     }

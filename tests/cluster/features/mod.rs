@@ -13,6 +13,7 @@ mod etcd_alerts;
 mod etcd_port;
 mod etcd_sizes;
 mod folders;
+mod habits;
 mod history;
 mod http_contract;
 mod http_routes;
