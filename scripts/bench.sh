@@ -26,6 +26,7 @@
 #   profile     where the time of a write goes, by thread and by stage
 #   against     this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
 #   tls         a secure cluster compared with a plain one
+#   python      the processor time of a read in the Python clients, compared with http.client
 #   copy        `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   follow      the first copy from etcd compared with make-mirror, the promotion, and the lag of a standby
 #   archive     the continuous backup: its cost, the seconds lost with all nodes, and a restore compared with etcd
@@ -121,8 +122,9 @@ case "$name" in
 summary | writes | reads | compare) suite=(bench/suites/throughput.py --rows "$name") ;;
 # copy.py would hide Python's module of that name.
 copy) suite=(bench/suites/copy_keys.py) ;;
+python) suite=(bench/suites/python_client.py) ;;
 clients) suite=(tests/rough_clients/clients.py) ;;
 *) suite=("bench/suites/$name.py") ;;
 esac
 # Python stops the nodes that it started, also when it is interrupted.
-PYTHONPATH=scripts/lib exec "${python[@]}" -B "${suite[@]}" "${paths[@]}" "$@"
+PYTHONPATH=scripts/lib:clients/python exec "${python[@]}" -B "${suite[@]}" "${paths[@]}" "$@"

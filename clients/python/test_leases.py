@@ -1,6 +1,5 @@
 """Leases and locks in `with` blocks. Needs the variables of test_vaultdb.py."""
 
-import http.client
 import pickle
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -8,6 +7,7 @@ from unittest import mock
 
 import vaultdb
 from test_vaultdb import NODE, client
+from vaultdb._connection import Connection
 
 WAIT_SECONDS_MAX = 60
 
@@ -31,7 +31,7 @@ class Blocks(unittest.TestCase):
 
     def test_a_lease_is_lost_while_no_node_answers(self):
         with self.assertRaises(vaultdb.LeaseLost), client(NODE).lease(ttl=3) as lease:
-            with mock.patch("socket.create_connection", side_effect=ConnectionRefusedError):
+            with mock.patch.object(Connection, "request", side_effect=ConnectionResetError):
                 self.assertTrue(lease.lost.wait(WAIT_SECONDS_MAX))
 
     def test_no_second_block_runs_on_the_same_lock_or_lease(self):
@@ -44,15 +44,15 @@ class Blocks(unittest.TestCase):
             self.assertRaises(vaultdb.LeaseLost, held.check)
 
     def test_a_lock_is_kept_while_only_keepalives_are_answered(self):
-        db, send = client(NODE), http.client.HTTPConnection.request
+        db, send = client(NODE), Connection.request
 
         def without_reads(connection, method, path, *rest):
             if path.startswith("/v1/kv/unread"):
                 raise TimeoutError
-            send(connection, method, path, *rest)
+            return send(connection, method, path, *rest)
 
         with db.lock("unread", ttl=5, wait=0), db.watch("clock") as changes:
-            with mock.patch.object(http.client.HTTPConnection, "request", without_reads):
+            with mock.patch.object(Connection, "request", without_reads):
                 self.assertEqual(db.incr("clock", ttl=6), 1)
                 self.assertEqual([next(changes).value, next(changes).value], [b"1", None])
 

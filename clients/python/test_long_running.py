@@ -12,13 +12,16 @@ from unittest import mock
 import vaultdb
 from test_vaultdb import CA_FILE, NODE, client
 from vaultdb._nodes import _ACCEPTED_AFTER_SECONDS
+from vaultdb._runtime import run_blocking
+from vaultdb._transport import Request
 
 # More than a node keeps views for.
 READERS = 70
 
 
 def administer(method, path, **fields):
-    return json.loads(client(NODE)._nodes.request(method, path, body=json.dumps(fields).encode() if fields else None).body)
+    request = Request(method, path, body=json.dumps(fields).encode() if fields else b"")
+    return run_blocking(client(NODE)._nodes.request(request)).json()
 
 
 class LongRunning(unittest.TestCase):
@@ -31,27 +34,35 @@ class LongRunning(unittest.TestCase):
         self.assertEqual({next(reader).key for reader in readers}, {keys[0]})
         db.delete(keys[-1])
         self.assertEqual([item.key for item in readers[0]], keys[1:])
+        send = db._nodes.request
+
+        def refuse_cursors(request):
+            if "cursor=" in request.path:
+                raise vaultdb.NotApplied("it is from another release", "cursor_expired")
+            return send(request)
+
+        db._nodes.request = refuse_cursors
+        self.assertEqual([item.key for item in readers[1]], keys[1:])
 
     def test_a_move_fails_if_another_has_taken_the_folder_since_its_dry_run(self):
         db, rival = client(NODE), client(NODE)
         db.put("contested/a", "1")
-        follow = db._follow
+        send = db._nodes.request
 
-        def lose_the_race(method, path):
-            parts = follow(method, path)
-            yield next(parts)
-            self.assertEqual(rival.move("contested/", "won/", prefix=True), 1)
-            yield from parts
+        def lose_the_race(request):
+            if "dry_run" not in request.path and request.method == "POST":
+                self.assertEqual(rival.move("contested/", "won/", prefix=True), 1)
+            return send(request)
 
-        db._follow = lose_the_race
+        db._nodes.request = lose_the_race
         with self.assertRaises(vaultdb.NotApplied) as refused:
             db.move("contested/", "lost/", prefix=True)
         self.assertEqual((refused.exception.code, db.get("lost/a")), ("key_not_found", None))
 
     def test_a_watch_notices_that_its_revision_is_lost(self):
         with client(NODE).watch("never") as changes:
-            changes._disconnect()
-            changes._received = changes._reached = changes.revision + 1000
+            changes._changes.disconnect()
+            changes._changes._received = changes._changes._reached = changes.revision + 1000
             with self.assertRaises(vaultdb.NotApplied) as refused:
                 next(changes)
         self.assertEqual(refused.exception.code, "compacted")

@@ -1,11 +1,10 @@
-"""A client for VaultDB, with failover and safe retries. Needs only the standard library of Python 3.10 or later."""
+"""Clients for VaultDB, with failover and safe retries. They need only the standard library of Python 3.10 or later."""
 
-from ._client import Client
-from ._leases import HeldLock, Lease
-from ._types import Change, ConditionFailed, Error, Event, Item, LeaseLost, Lock, NotApplied, OutcomeUnknown
-from ._watch import Watch
+from ._async_client import AsyncClient, AsyncHeldLock, AsyncLease, AsyncWatch
+from ._client import Client, HeldLock, Lease, Watch
+from ._types import Change, ConditionFailed, Error, Event, Item, LeaseLost, Lock, NotApplied, OutcomeUnknown, Undone, Version
 
 __all__ = [
-    "Change", "Client", "ConditionFailed", "Error", "Event", "HeldLock", "Item", "Lease", "LeaseLost", "Lock", "NotApplied",
-    "OutcomeUnknown", "Watch",
+    "AsyncClient", "AsyncHeldLock", "AsyncLease", "AsyncWatch", "Change", "Client", "ConditionFailed", "Error", "Event", "HeldLock",
+    "Item", "Lease", "LeaseLost", "Lock", "NotApplied", "OutcomeUnknown", "Undone", "Version", "Watch",
 ]

@@ -6,14 +6,16 @@ import uuid
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from ._types import Item
+from ._types import Change, Item, Version
+
+Parameter = str | bytes | int | None
 
 
-def write_headers(if_revision: int | None, if_absent: bool) -> dict[str, str]:
+def write_headers(if_revision: int | None = None, if_absent: bool = False) -> dict[str, str]:
     # The same for all attempts, so the cluster applies at most one.
     headers = {"Idempotency-Key": str(uuid.uuid4())}
     if if_revision is not None:
-        headers["If-Match"] = f'"{if_revision}"'
+        headers["If-Match"] = f'"{int(if_revision)}"'
     if if_absent:
         headers["If-None-Match"] = "*"
     return headers
@@ -27,9 +29,9 @@ def key_path(key: str | bytes) -> str:
     return "/v1/kv/" + quote(key, safe="")
 
 
-def with_query(path: str, **values: str | bytes | int | None) -> str:
+def with_query(path: str, **values: Parameter) -> str:
     given = {name: json.dumps(value) if isinstance(value, bool) else value for name, value in values.items() if value is not None}
-    return f"{path}?{urlencode(given, quote_via=quote)}"
+    return f"{path}?{urlencode(given, quote_via=quote)}" if given else path
 
 
 def as_json(part: Any) -> Any:
@@ -43,6 +45,21 @@ def as_json(part: Any) -> Any:
 
 def to_item(item: dict[str, Any]) -> Item:
     return Item(field(item, "key"), field(item, "value"), item["revision"])
+
+
+def to_change(entry: dict[str, Any]) -> Change:
+    keys = [field(changed, "key") for changed in entry["keys"]]
+    return Change(entry["revision"], entry["time_ms"], entry.get("author"), keys, entry["count"])
+
+
+def to_version(entry: dict[str, Any]) -> Version:
+    value = None if entry["state"] is None else field(entry["state"], "value")
+    return Version(value, entry["revision"], entry["time_ms"], entry.get("author"))
+
+
+def revision_of_etag(etag: str) -> int:
+    """A proxy may have turned "7" into W/"7" or "7-gzip"."""
+    return int(etag.removeprefix("W/").strip('"').partition("-")[0])
 
 
 def field(item: dict[str, str], name: str) -> bytes:

@@ -50,3 +50,18 @@ class Change(NamedTuple):
     author: str | None
     keys: list[bytes]  # the first 16
     key_count: int
+
+
+class Version(NamedTuple):
+    value: bytes | None  # None if the key was deleted
+    revision: int
+    time_ms: int | None
+    author: str | None
+
+
+class Undone(NamedTuple):
+    restored: int
+    deleted: int
+    already_undone: int  # These keys had their earlier value, for example from an attempt whose response was lost.
+    leased: int  # These keys were skipped.
+    revision_before: int  # An undo to this revision takes this one back.

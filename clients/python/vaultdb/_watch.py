@@ -1,104 +1,113 @@
-"""Follows the changes of keys."""
+"""Follows the changes of keys, from one node to the next."""
 
 import contextlib
-import http.client
 import json
-import socket
-import threading
 import time
 from collections import deque
-from collections.abc import Iterator
 
-from ._encoding import field
+from ._connection import Connection
+from ._encoding import field, to_bytes, with_query
 from ._nodes import BACKOFF_SECONDS, Nodes
+from ._transport import Answer, Request
 from ._types import Event, NotApplied
 
 # A watch gives up after so many streams in a row that end without progress.
 _BREAKS_MAX = 10
+# A watch hears from its node every 3 seconds.
+_SILENCE_SECONDS_MAX = 10
 
 
-class Watch(Iterator[Event]):
-    """Yields every change once and in order. If its node fails, it continues on another one."""
+class Changes:
+    """Only one caller may read at a time."""
 
-    def __init__(self, nodes: Nodes, path: str, since: int | None) -> None:
-        self._nodes, self._path, self._is_closed, self._reading = nodes, path, False, threading.Lock()
-        self._events: deque[Event] = deque()
-        self._answer = nodes.request("GET", path if since is None else f"{path}&since={since}")
-        self._received = int(self._answer.etag) if since is None else since
+    def __init__(self, nodes: Nodes, path: str, since: int | None, answer: Answer) -> None:
+        self._nodes = nodes
+        self._path = path
+        self._answer = answer
+        self._unread = bytearray()
+        self.events: deque[Event] = deque()
+        self.is_closed = False
         # The cluster has had this revision. Only a `since` can be beyond it.
-        self._reached = int(self._answer.etag)
+        self._reached = int(answer.headers["vault-revision"])
+        self._received = self._reached if since is None else since
+
+    @classmethod
+    async def open(cls, nodes: Nodes, prefix: str | bytes, key: str | bytes | None, since: int | None) -> "Changes":
+        if prefix and key is not None:
+            raise ValueError("give either a prefix or a key")
+        path = with_query("/v1/watch", prefix=to_bytes(prefix)) if key is None else with_query("/v1/watch", key=key)
+        since = None if since is None else int(since)
+        answer = await nodes.request(Request("GET", path if since is None else f"{path}&since={since}", is_stream=True))
+        return cls(nodes, path, since, answer)
 
     @property
     def revision(self) -> int:
-        """All changes up to this revision have been yielded. A later watch continues with it as `since`."""
-        return self._events[0].revision - 1 if self._events else self._received
+        return self.events[0].revision - 1 if self.events else self._received
 
-    def __next__(self) -> Event:
-        """After an `Error` another call tries again, unless its code is "compacted": then changes were missed."""
-        with self._reading:
-            breaks = 0
-            while not self._events and not self._is_closed:
-                if self._answer.stream is None:
-                    self._reconnect()
-                    continue
-                before, began, is_complete = self._received, time.monotonic(), False
-                try:
-                    with contextlib.suppress(OSError, http.client.HTTPException):
-                        is_complete = self._receive(self._answer.stream[0])
-                finally:
-                    # Also after an interrupt, which loses a part of the stream.
-                    if not is_complete:
-                        self._disconnect()
-                        self._nodes.ask_last(self._answer.endpoint)
-                breaks = 0 if self._received > before or time.monotonic() - began > 1 else breaks + (not is_complete)
-                if breaks >= _BREAKS_MAX:
-                    raise NotApplied(f"{self._answer.endpoint}: the watch has ended {breaks} times in a row")
-            if self._is_closed:
-                self._disconnect()
-                raise StopIteration
-            return self._events.popleft()
+    async def fill(self) -> None:
+        """Returns once there are `events`, or the watch is closed."""
+        breaks = 0
+        while not self.events and not self.is_closed:
+            if self._answer.stream is None:
+                await self._reconnect()
+                continue
+            before, began, is_complete = self._received, time.monotonic(), False
+            try:
+                with contextlib.suppress(OSError):
+                    await self._receive(self._answer.stream)
+                    is_complete = True
+            finally:
+                # Also after an interrupt, which loses a part of the stream.
+                if not is_complete:
+                    self.disconnect()
+                    self._nodes.ask_last(self._answer.endpoint)
+            breaks = 0 if self._received > before or time.monotonic() - began > 1 else breaks + (not is_complete)
+            if breaks >= _BREAKS_MAX:
+                raise NotApplied(f"{self._answer.endpoint}: the watch has ended {breaks} times in a row")
 
-    def close(self) -> None:
-        """Ends the iteration, also in another thread."""
-        self._is_closed = True
+    def interrupt(self) -> None:
+        """Closes the watch, and makes a `fill` that waits for the stream return."""
+        self.is_closed = True
         if stream := self._answer.stream:
-            with contextlib.suppress(OSError):
-                socket.socket.shutdown(stream[1], socket.SHUT_RDWR)
-        if self._reading.acquire(blocking=False):
-            self._disconnect()
-            self._reading.release()
+            stream.interrupt()
 
-    def __enter__(self) -> "Watch":
-        return self
+    def disconnect(self) -> None:
+        stream, self._answer = self._answer.stream, self._answer._replace(stream=None)
+        self._unread.clear()
+        if stream:
+            stream.close()
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def _reconnect(self) -> None:
-        time.sleep(BACKOFF_SECONDS)
+    async def _reconnect(self) -> None:
+        await self._nodes.runtime.sleep(BACKOFF_SECONDS)
         # A node waits for a `since` that is ahead of it, but refuses such an id: its cluster has lost that revision.
         headers = {"Last-Event-ID": str(self._received)} if self._received <= self._reached else {}
-        answer = self._nodes.request("GET", f"{self._path}&since={self._received}", headers)
+        answer = await self._nodes.request(Request("GET", f"{self._path}&since={self._received}", headers, is_stream=True))
         answer.check_continues(self._answer)
         self._answer = answer
 
-    def _receive(self, response: http.client.HTTPResponse) -> bool:
-        """Reads up to the end of a revision. False if the stream ends first; if the cause is final, the next one is refused."""
+    async def _receive(self, stream: Connection) -> None:
+        """Reads up to the end of a revision. An event `error` needs no handling: if its cause is final, the next stream is refused."""
+        stream.seconds = _SILENCE_SECONDS_MAX
         events, kind = [], b""
-        while (line := response.readline()).endswith(b"\n"):
-            name, _, text = line.rstrip().partition(b": ")
+        while True:
+            name, _, text = (await self._read_line(stream)).partition(b": ")
             if name == b"event":
                 kind = text
             elif name == b"data" and kind in (b"set", b"delete"):
                 data = json.loads(text)
                 events.append(Event(field(data, "key"), field(data, "value") if kind == b"set" else None, data["revision"]))
             elif name == b"id":
-                self._events, self._received = deque(events), max(self._received, int(text))
+                self.events, self._received = deque(events), max(self._received, int(text))
                 self._reached = max(self._reached, int(text))
-                return True
-        return False
+                return
 
-    def _disconnect(self) -> None:
-        stream, self._answer = self._answer.stream, self._answer._replace(stream=None)
-        for part in stream or ():
-            part.close()
+    async def _read_line(self, stream: Connection) -> bytes:
+        searched = 0
+        while (end := self._unread.find(b"\n", searched)) < 0:
+            searched = len(self._unread)
+            if not (piece := await stream.read_piece()):
+                raise ConnectionError("the stream has ended")
+            self._unread += piece
+        line = bytes(self._unread[:end])
+        del self._unread[: end + 1]
+        return line.rstrip()

@@ -34,6 +34,7 @@ fn python_client_passes_its_tests() {
         let cluster = Cluster::start_plan(&Plan { secure, ..Plan::nodes(1) });
         let output = Command::new("python3")
             .args(["-B", "-m", "unittest", "test_vaultdb", "test_watch", "test_leases", "test_long_running"])
+            .args(["test_history", "test_connections", "test_async"])
             .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python"))
             .env_remove("VAULTDB_TLS_CA")
             .env_remove("VAULTDB_TOKEN")

@@ -1,0 +1,47 @@
+"""Acquires locks."""
+
+import json
+import math
+import time
+from urllib.parse import quote
+
+from ._nodes import BACKOFF_SECONDS, Nodes
+from ._transport import Answer, Request
+from ._types import Error, Lock, NotApplied
+
+# A request for a lock is repeated after these errors. None means that no node has answered.
+_WAITED_OUT = (None, "locked", "no_leader", "outcome_unknown", "overloaded", "rate_limited", "starting", "tiebreaker", "wrong_cluster")
+
+
+async def try_lock(nodes: Nodes, name: str | bytes, ttl: int, holder: str) -> Lock | None:
+    """Waits for as long as one attempt of any request may take."""
+    answer = await nodes.request_unless("locked", _request(name, ttl, holder))
+    return None if answer is None else _to_lock(answer)
+
+
+async def wait_for_lock(nodes: Nodes, name: str | bytes, ttl: int, holder: str, wait: float | None) -> Lock:
+    request = _request(name, ttl, holder)._replace(until=time.monotonic() + (math.inf if wait is None else wait))
+    needs_token = False
+    while True:
+        try:
+            if needs_token:
+                # The wait has used up the time for a new token. This request has its own, and fails if none comes.
+                await nodes.request(Request("GET", request.path))
+                needs_token = False
+            return _to_lock(await nodes.request(request))
+        except Error as error:
+            needs_token = error.code == "unauthenticated" and not needs_token
+            if time.monotonic() >= request.until or not (needs_token or error.code in _WAITED_OUT):
+                raise (NotApplied(str(error), "locked") if error.code == "locked" else error) from None
+            # The wait may have used up the time for trying other nodes.
+            nodes.ask_last()
+            await nodes.runtime.sleep(BACKOFF_SECONDS)
+
+
+def _request(name: str | bytes, ttl: int, holder: str) -> Request:
+    return Request("POST", "/v1/locks/" + quote(name, safe=""), body=json.dumps({"ttl": f"{ttl}s", "holder": holder}).encode())
+
+
+def _to_lock(answer: Answer) -> Lock:
+    fields = answer.json()
+    return Lock(fields["lease"], fields["fence"])
