@@ -95,6 +95,10 @@ find_missing() {
         have jq || need jq jq
         have etcdctl || need etcdctl etcd-client
         have nginx || [ -x /usr/sbin/nginx ] || need nginx nginx
+        have haproxy || [ -x /usr/sbin/haproxy ] || need haproxy haproxy
+        have node || need node nodejs
+        have javac || need javac default-jdk-headless
+        have go || need go golang-go
         # In Debian 12, it has no package of its own.
         have promtool || need promtool "$(apt-cache pkgnames promtool 2>/dev/null | grep -x promtool || echo prometheus)"
         have chromium || have chromium-browser || have google-chrome || optional+=" chromium"
@@ -128,7 +132,7 @@ as_root() {
     fi
 }
 
-# The tests need only the programs of PostgreSQL and nginx. By default, their packages start a server, now and at every boot.
+# The tests need only the programs of PostgreSQL and the proxies. By default, their packages start a server, now and at every boot.
 apt_install() (
     say "installing with apt-get: $*"
     temporary=""
@@ -140,11 +144,12 @@ apt_install() (
     if [[ " $* " == *" postgresql "* ]]; then
         write_temporarily /etc/postgresql-common/createcluster.d/vaultdb-tests.conf "create_main_cluster = false"
     fi
-    if [[ " $* " == *" nginx "* && ! -e /usr/sbin/policy-rc.d ]]; then
+    proxies="$(printf '%s\n' "$@" | grep -xE 'nginx|haproxy' || true)"
+    if [[ -n "$proxies" && ! -e /usr/sbin/policy-rc.d ]]; then
         write_temporarily /usr/sbin/policy-rc.d '#!/bin/sh\nexit 101'
     fi
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@" || exit
-    if [[ " $* " == *" nginx "* ]]; then as_root update-rc.d nginx disable; fi
+    for proxy in $proxies; do as_root update-rc.d "$proxy" disable; done
 )
 
 # These are lists of words, because bash 3.2 takes an empty array for an unset variable.

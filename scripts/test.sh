@@ -36,6 +36,7 @@ tier_test_more() {
     # This locks the directory of the development build, so the steps after it must not call cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not release_0_5_0'
+    step   conformance      15 on_debug tests/conformance/run.sh -m 'not long'
     step   operator         15 on_debug tests/operator/run.sh --sequences 6 --seed 1 --jobs 3
     step   control-plane    20 on_debug tests/kubernetes/run.sh test_control_plane.py
     step   compose          15 on_debug tests/compose/run.sh
@@ -56,6 +57,7 @@ tier_release_check() {
     step   simulator        90 scripts/simulate.sh
     step   fuzz             30 scripts/fuzz.sh 30
     step   api-fuzz         20 on_debug tests/api_fuzz/run.sh
+    step   conformance      30 on_debug tests/conformance/run.sh
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
     step   etcd-from-0.5.0  40 on_debug etcd_tests_with_0_5_0
     step   runbooks         45 on_debug tests/etcd/run.sh test_mode_operator.py --sequences 200 --seed "${SEED:-$(date +%s)}"

@@ -98,12 +98,8 @@ fn watches_work_behind_a_plain_proxy_pass_and_backups_name_the_missing_line() {
 #[test]
 fn the_documented_setup_passes_everything_on() {
     let cluster = Cluster::start(1);
-    let setup = include_str!("../../../docs/operate/proxy.md")
-        .split("```")
-        .nth(1)
-        .unwrap()
-        .strip_prefix("nginx")
-        .unwrap();
+    let (_, rest) = include_str!("../../../docs/operate/proxy.md").split_once("```nginx").unwrap();
+    let (setup, _) = rest.split_once("```").unwrap();
     let node = format!("server 127.0.0.1:{};", cluster.port(0));
     let own = setup.lines().map(|line| if line.starts_with("    server ") { node.as_str() } else { line });
     let Some(nginx) = Nginx::start(&Vec::from_iter(own).join("\n")) else { return };
