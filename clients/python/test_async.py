@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import os
+import threading
 import unittest
 from unittest import mock
 
@@ -69,6 +70,27 @@ class InLoop(unittest.IsolatedAsyncioTestCase):
             self.assertEqual([(await anext(changes)).key for _ in range(2)], [b"tasks-clock"] * 2)
             lock.check()
         self.assertIsNone(await db.lock_holder("tasks"))
+
+    async def test_a_lock_that_is_on_its_way_to_a_cancelled_task_is_given_back(self):
+        db = async_client(NODE)
+        send = db._nodes.transport.send
+
+        async def cancel_at_the_response(endpoint, request, *rest):
+            answer = await send(endpoint, request, *rest)
+            if request.until:
+                raise asyncio.CancelledError
+            return answer
+
+        with mock.patch.object(db._nodes.transport, "send", cancel_at_the_response), self.assertRaises(asyncio.CancelledError):
+            await db.lock("on its way", ttl=600)
+        self.assertIsNone(await db.lock_holder("on its way"))
+
+    async def test_no_request_waits_for_the_threads_of_the_program(self):
+        done = threading.Event()
+        self.addCleanup(done.set)
+        for _ in range(40):
+            asyncio.get_running_loop().run_in_executor(None, done.wait)
+        self.assertIsNone(await async_client(NODE).get("absent"))
 
     async def test_a_holder_learns_that_its_lease_has_ended(self):
         db = async_client(NODE)

@@ -9,7 +9,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from ._calls import BaseClient, Calls
 from ._leases import TTL_SECONDS_DEFAULT, Renewed
-from ._locks import try_lock, wait_for_lock
+from ._locks import ask_with_ttl, try_lock, wait_for_lock
 from ._pages import Pages
 from ._runtime import Blocking, run_blocking
 from ._types import Event, Lock
@@ -25,18 +25,28 @@ def _blocking(call: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Ca
     def run(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return run_blocking(call(self, *args, **kwargs))
 
-    return run
+    return _as_method_of_client(run)
 
 
 def _iterating(call: Callable[Concatenate[Any, P], Pages[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
     @functools.wraps(call)
     def run(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        entries = call(self, *args, **kwargs)
-        with contextlib.suppress(StopAsyncIteration):
-            while True:
-                yield run_blocking(anext(entries))
+        return _iterate(call(self, *args, **kwargs))
 
-    return run
+    return _as_method_of_client(run)
+
+
+def _as_method_of_client(method: Callable[P, T]) -> Callable[P, T]:
+    """pickle finds a function by these names."""
+    method.__module__ = __name__
+    method.__qualname__ = f"Client.{method.__name__}"
+    return method
+
+
+def _iterate(entries: Pages[T]) -> Iterator[T]:
+    with contextlib.suppress(StopAsyncIteration):
+        while True:
+            yield run_blocking(anext(entries))
 
 
 class _Block(Renewed[threading.Event]):
@@ -144,7 +154,7 @@ class Client(BaseClient):
         if ttl is not None and wait is None:
             acquired = run_blocking(try_lock(self._nodes, name, seconds, holder))
         else:
-            acquired = run_blocking(wait_for_lock(self._nodes, name, seconds, holder, wait))
+            acquired = run_blocking(wait_for_lock(self._nodes, ask_with_ttl, name, seconds, holder, wait))
         if acquired is None:
             warnings.warn("the lock is taken, so lock() returns None: give `wait` to get an error", DeprecationWarning, stacklevel=2)
             return None

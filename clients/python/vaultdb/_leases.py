@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import math
 import threading
 import time
@@ -9,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Generic, TypeVar
 from urllib.parse import quote
 
-from ._encoding import key_path, to_bytes
+from ._encoding import key_path, to_bytes, write_headers
 from ._nodes import BACKOFF_SECONDS, Nodes
 from ._transport import Request
 from ._types import Error, LeaseLost
@@ -18,8 +19,13 @@ AnyEvent = TypeVar("AnyEvent", bound=threading.Event | asyncio.Event)
 
 TTL_SECONDS_DEFAULT = 30
 # These are shares of a TTL. The rest is for the holder to stop its work before another one can begin.
-_RENEW_AT = 0.2
+RENEW_AT = 0.2
 _LOST_AT = 0.8
+
+
+async def grant(nodes: Nodes, ttl: int) -> str:
+    answer = await nodes.request(Request("POST", "/v1/leases", write_headers(), json.dumps({"ttl": f"{ttl}s"}).encode()))
+    return str(answer.json()["lease"])
 
 
 async def keep_alive(nodes: Nodes, lease: str) -> bool:
@@ -40,7 +46,7 @@ class Renewed(Generic[AnyEvent]):
 
     def _bind(self, nodes: Nodes, new_event: Callable[[], AnyEvent], lease: str, ttl: int, lock: str | bytes | None = None) -> None:
         # The lease would run out while its requests wait behind others.
-        self._nodes = nodes.within(math.inf)
+        self._nodes = nodes.ahead_of_others()
         self._id = lease
         self._ttl = ttl
         self._lock_key = None if lock is None else to_bytes(lock) + b"/" + lease.encode()
@@ -106,11 +112,11 @@ class Renewed(Generic[AnyEvent]):
     async def _repeat(self, step: Callable[[Nodes], Awaitable[None]]) -> None:
         # A node that hangs must not use up the TTL.
         nodes = self._nodes.within(self._ttl * _LOST_AT / 2)
-        pause, allowed = self._ttl * _RENEW_AT, time.monotonic()
+        pause, allowed = self._ttl * RENEW_AT, time.monotonic()
         while not await self._nodes.runtime.wait(self._ended, pause) and not self.lost.is_set():
             try:
                 await step(nodes)
-                pause, allowed = self._ttl * _RENEW_AT, time.monotonic()
+                pause, allowed = self._ttl * RENEW_AT, time.monotonic()
             except Error as error:
                 # A holder who may no longer read its key would not notice that it is deleted. Its rights may be in the middle of a change.
                 if error.code == "forbidden" and time.monotonic() >= allowed + self._ttl * _LOST_AT:

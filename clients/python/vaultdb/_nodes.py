@@ -93,11 +93,16 @@ class Nodes:
         self._cluster = _ANY_CLUSTER
 
     def within(self, seconds: float) -> "Nodes":
-        """A copy whose timeout is at most this long, and whose requests do not wait behind others."""
+        """A copy whose timeout is at most this long."""
         hurried = copy.copy(self)
         hurried._timeout = min(self._timeout, seconds)
-        hurried._takes_turns = False
         return hurried
+
+    def ahead_of_others(self) -> "Nodes":
+        """A copy whose requests do not wait for a turn."""
+        urgent = copy.copy(self)
+        urgent._takes_turns = False
+        return urgent
 
     def only(self, endpoint: str) -> "Nodes":
         """A copy for a request that no other endpoint can serve."""

@@ -85,7 +85,7 @@ class Listing:
         return items
 
     async def _resume(self, previous: Answer) -> Answer:
-        """Goes on without the cursor. A node of another release refuses that, and so does a cluster that was recovered since."""
+        """Goes on from the revision, for a node of another release or a recovered cluster, which refuse the cursor."""
         try:
             answer = await self._nodes.request(self._request(revision=self._revision, start=self._last_key))
         except NotApplied as error:

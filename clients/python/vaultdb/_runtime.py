@@ -10,6 +10,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, TypeVar, cast
 
 from ._types import NotApplied
@@ -86,7 +87,7 @@ class Asyncio:
     async def connect(self, host: str, port: int, seconds: float) -> socket.socket:
         loop = asyncio.get_running_loop()
         failure = OSError(f"{host} has no address")
-        for family, kind, protocol, _, address in await _within(seconds, loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)):
+        for family, kind, protocol, _, address in await _within(seconds, _resolve(host, port)):
             try:
                 with contextlib.ExitStack() as unless_connected:
                     link = unless_connected.enter_context(socket.socket(family, kind, protocol))
@@ -134,7 +135,7 @@ class _Turns:
         self._free = asyncio.Semaphore(REQUESTS_AT_ONCE_MAX)
 
     async def take(self, seconds: float) -> None:
-        """The wait ends by itself, because each request before this one has a timeout. Those that are late give up at once."""
+        """The wait ends by itself, because each request before this one has a timeout. A turn that comes too late is passed on."""
         deadline = time.monotonic() + seconds
         await self._free.acquire()
         if time.monotonic() > deadline:
@@ -143,6 +144,14 @@ class _Turns:
 
     def end(self) -> None:
         self._free.release()
+
+
+async def _resolve(host: str, port: int) -> list[Any]:
+    """The loop's own lookup would wait behind the program's `to_thread` jobs, and a lock would expire meanwhile."""
+    thread = ThreadPoolExecutor(1)
+    lookup = thread.submit(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
+    thread.shutdown(wait=False)
+    return await asyncio.wrap_future(lookup)
 
 
 async def _within(seconds: float, work: Coroutine[Any, Any, T]) -> T:
