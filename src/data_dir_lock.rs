@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vaultdb_kv::pinned_path;
 
-const LOCK_FILE: &str = "LOCK";
+pub const LOCK_FILE: &str = "LOCK";
 const LINK_PROBE_FILE: &str = "LOCK.link";
 const STORE_DIR: &str = "rocksdb";
 const DIRECTORY_MODE: u32 = 0o700;
@@ -67,7 +67,7 @@ fn advice(data_dir: &Path, error: &io::Error) -> String {
     owner.map_or_else(String::new, |owner| format!("; {owner}"))
 }
 
-/// Names the user who owns the directory in place of this one, and the command that changes that. Docker creates the directory of
+/// If another user owns the directory, names that user and the command that changes the owner. Docker creates the directory of
 /// a bind mount for root.
 fn explain_owner(data_dir: &Path) -> Option<String> {
     let (user, group) = (geteuid(), getegid());

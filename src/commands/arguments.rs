@@ -69,8 +69,13 @@ pub fn split_prefix_switch(root: &clap::Command, args: &mut Vec<OsString>) {
     }
     let mut flags = args.iter().take_while(|arg| *arg != "--").enumerate();
     let given = flags.find_map(|(at, arg)| Some((at, arg.as_bytes().strip_prefix(b"--prefix=")?.to_vec())));
+    let Some((at, prefix)) = given else { return };
+    // In `mv a/ --prefix=b/`, either could be meant as the source.
+    let before = command.clone().ignore_errors(true).try_get_matches_from(&args[..at]);
+    let follows_key = before
+        .is_ok_and(|before| command.get_positionals().any(|key| before.contains_id(key.get_id().as_str())));
     // On its own, a value with a leading dash would become a flag.
-    if let Some((at, prefix)) = given.filter(|(_, prefix)| !prefix.starts_with(b"-")) {
+    if !follows_key && !prefix.starts_with(b"-") {
         args.splice(at..=at, ["--prefix".into(), OsString::from_vec(prefix)]);
     }
 }

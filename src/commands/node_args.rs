@@ -9,6 +9,7 @@ use vaultdb_config::{Config, FileText, FlagValue, Sources};
 use vaultdb_kv::limits::BUMP_REVISION_MAX;
 use vaultdb_kv::NodeMode;
 
+use crate::data_dir_lock::LOCK_FILE;
 use crate::failure::Failure;
 use crate::home_paths::resolve_paths;
 use crate::input_file::read_text;
@@ -34,7 +35,7 @@ Run each node in its own terminal. On several machines, add --cluster-secret-fil
 Exit codes: 0 clean stop, 2 usage or configuration, 70 fatal error (restart the node), 1 anything else.";
 
 /// Other servers are started with these commands.
-const SERVER_COMMANDS: [&str; 5] = ["server", "agent", "start", "serve", "run"];
+const SERVER_COMMANDS: [&str; 7] = ["server", "agent", "start", "serve", "run", "daemon", "up"];
 
 struct Flag {
     name: &'static str,
@@ -230,7 +231,9 @@ fn check_guessed_command(sources: &Sources<'_>) -> Result<Option<String>, Failur
     let without_word = vaultdb_config::load(Sources { flags, env: sources.env.clone(), ..*sources }).ok();
     let named = without_word.filter(|config| !config.inmem).map(|config| config.data_dir);
     let other = named.filter(|named| absolute(named).ok() != absolute(word).ok());
-    match other.filter(|_| !Path::new(word).exists()) {
+    // A directory of that name may exist for another reason, as `/run` does.
+    let has_data = [LOCK_FILE, "identity.json"].iter().any(|name| Path::new(word).join(name).exists());
+    match other.filter(|_| !has_data) {
         Some(other) => Err(Failure::usage(format!(
             "a node starts without a command, so \"{word}\" would be a new data directory, but the settings name \"{}\": \
              leave the word out, or write ./{word}",

@@ -24,7 +24,8 @@ fn habits_work_or_get_a_hint() {
         (&["get", "app/"], 3, "vaultdb get --prefix app/\n"),
         (&["del", "--prefix", "app/*"], 0, "no wildcard"),
         (&["ls", "app/*"], 0, "no wildcard"),
-        (&["del", "app/", "--prefix=false"], 2, "unexpected argument"),
+        (&["del", "app/", "--prefix=false"], 2, "unexpected value"),
+        (&["mv", "app/", "--prefix=new/"], 2, "unexpected value"),
         (&["get", "app/a", &etcd_port], 1, "HTTP port"),
         (&["put", "app/a", "1", &etcd_port], 1, "HTTP port"),
         (&["status", &etcd_port], 1, "HTTP port"),
@@ -68,4 +69,21 @@ fn a_file_system_without_hard_links_is_refused_only_for_a_new_node() {
     cluster.terminate(0);
     let new = cluster.dir().join("new");
     assert_eq!([start(&new), start(&new), start(&cluster.nodes[0].data)], [false, false, true]);
+}
+
+#[test]
+fn a_packed_backup_is_not_called_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    // The frame of zstd has the window of 2 MiB with which its command packs a large file.
+    let packed: [(&[u8], _); 3] = [
+        (b"\x1f\x8b\x08", "gzip -dc"),
+        (b"\x28\xb5\x2f\xfd\x04\x58", "zstd -dc"),
+        (b"age-encryption.org/v1\n", "age -d"),
+    ];
+    for (start, advice) in packed {
+        fs::write(dir.path().join("file"), [start, &[1; 100]].concat()).unwrap();
+        for words in ["backup verify file", "restore file -id n data", "ls --from file"] {
+            fails(vaultdb().args(words.split(' ')).current_dir(dir.path()), 1, &["is packed with", advice]);
+        }
+    }
 }

@@ -10,6 +10,7 @@ use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
+use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::query::find_bytes;
 use crate::response::reply::Reply;
 use crate::route::Verb;
@@ -41,6 +42,9 @@ pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let quota: Option<Quota> = (call.verb == Verb::Put).then(|| parse(&request.body)).transpose()?;
     if quota == Some(Quota::default()) {
         return Err(Problem::new(Code::InvalidParameter, "a quota needs bytes_max or keys_max"));
+    }
+    if quota.is_some() {
+        refuse_ambiguous(worker, &call, "prefix", KeyBounds::prefix, request.deadline).await?;
     }
     note_names(call.http, vec![prefix.clone()]);
     worker.node.freshen_locally(Consistency::Linearizable.into(), request.deadline).await?;

@@ -48,7 +48,7 @@ impl Readings {
     }
 }
 
-/// The encoder of a form escapes `/` and `+`, which a person does not. It never writes `%20`.
+/// An escaped `/` or `+` shows that a library has encoded the value. A library that writes `%20` sends no space as `+`.
 fn is_form_encoded(value: &str) -> bool {
     let value = value.to_ascii_uppercase();
     (value.contains("%2F") || value.contains("%2B")) && !value.contains("%20")

@@ -53,6 +53,7 @@ fn a_change_is_refused_if_its_other_reading_matches_keys() {
         let problem = server.call(method, target, "", None).problem(400, "invalid_parameter");
         assert!(problem["detail"].as_str().unwrap().contains("%20"), "{problem}");
     }
+    server.put("/v1/quotas?prefix=my+app/", r#"{"keys_max":1}"#).problem(400, "invalid_parameter");
     for prefix in ["c++/", "my+app%2F", "a%20b/", "a+b/"] {
         assert_eq!(server.delete(&format!("/v1/kv?prefix={prefix}")).ok()["deleted"], 1, "{prefix}");
     }
