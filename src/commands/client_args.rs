@@ -11,6 +11,7 @@ use vaultdb_client::{Bearer, Cluster, Credentials, Options};
 use vaultdb_kv::member::check_address;
 use vaultdb_kv::text;
 use vaultdb_kv::units::parse_duration;
+use vaultdb_tls::with_renewed_identity;
 
 use crate::commands::node_args::variable;
 use crate::commands::output::Output;
@@ -47,6 +48,7 @@ impl ClientArgs {
     /// One sentence that names the flag or the variable.
     pub fn credentials(self, env: &[(OsString, OsString)]) -> Result<Credentials, String> {
         let identity = self.identity(env)?;
+        let renewable_identity = self.renewable_identity(env);
         let token = self.token(env)?;
         let from_variable = || Some(("variable VAULTDB_TLS_CA", path_variable(env, "VAULTDB_TLS_CA")?));
         // As for the node on the same machine: a plain one has no such file.
@@ -60,7 +62,12 @@ impl ClientArgs {
             let pem = read_bytes(&file).map_err(|error| failed(error.to_string()))?;
             let tls = trust_authority(&pem).map_err(|error| failed(error.to_string()))?;
             let Some([certificate, key]) = &identity else { return Ok(tls) };
-            trust_authority_as(&pem, certificate, key).map_err(|error| error.to_string())
+            let tls = trust_authority_as(&pem, certificate, key).map_err(|error| error.to_string())?;
+            let Some([certificate, key]) = renewable_identity else { return Ok(tls) };
+            let read_again = move || {
+                trust_authority_as(&pem, &read_bytes(&certificate).ok()?, &read_bytes(&key).ok()?).ok()
+            };
+            Ok::<_, String>(with_renewed_identity(tls, read_again))
         };
         let tls = given.map(trust).transpose()?;
         match (tls, token) {
@@ -101,16 +108,37 @@ impl ClientArgs {
         from_flag.or(from_variable.map(|file| ("variable VAULTDB_TOKEN_FILE", file)))
     }
 
+    /// Whether the credentials come from files that can be read again. A token goes before a certificate.
+    fn is_renewable(&self, env: &[(OsString, OsString)]) -> bool {
+        match self.token_file(env) {
+            Some((_, file)) => regular_file(&file).is_some(),
+            None => {
+                self.token.is_none()
+                    && token_variable(env).is_none()
+                    && self.renewable_identity(env).is_some()
+            }
+        }
+    }
+
+    /// The files of the client certificate and of its key.
+    fn identity_files(&self, env: &[(OsString, OsString)]) -> [Option<PathBuf>; 2] {
+        [(&self.client_cert, "VAULTDB_CLIENT_CERT"), (&self.client_key, "VAULTDB_CLIENT_KEY")].map(
+            |(given, name)| {
+                given.clone().or_else(|| path_variable(env, name).filter(|file| *file != Path::new("")))
+            },
+        )
+    }
+
+    fn renewable_identity(&self, env: &[(OsString, OsString)]) -> Option<[PathBuf; 2]> {
+        let [certificate, key] = self.identity_files(env);
+        Some([regular_file(&certificate?)?, regular_file(&key?)?])
+    }
+
     /// The client certificate and its key.
     fn identity(&self, env: &[(OsString, OsString)]) -> Result<Option<[Vec<u8>; 2]>, String> {
-        let read = |given: &Option<PathBuf>, name| {
-            let file =
-                given.clone().or_else(|| path_variable(env, name).filter(|file| *file != Path::new("")));
-            file.map(|file| read_bytes(&file).map_err(|error| format!("{}: {error}", file.display())))
-                .transpose()
-        };
-        match (read(&self.client_cert, "VAULTDB_CLIENT_CERT")?, read(&self.client_key, "VAULTDB_CLIENT_KEY")?)
-        {
+        let read = |file: PathBuf| read_bytes(&file).map_err(|error| format!("{}: {error}", file.display()));
+        let [certificate, key] = self.identity_files(env);
+        match (certificate.map(read).transpose()?, key.map(read).transpose()?) {
             (Some(certificate), Some(key)) => Ok(Some([certificate, key])),
             (None, None) => Ok(None),
             _ => {
@@ -154,11 +182,8 @@ pub struct ClusterArgs {
 
 impl ClusterArgs {
     pub fn retry_policy(&self) -> RetryPolicy {
-        if self.timeout.is_some() {
-            RetryPolicy::OneRequest
-        } else {
-            RetryPolicy::AnyOutage
-        }
+        let env = Vec::from_iter(std::env::vars_os());
+        RetryPolicy::new(self.timeout, self.user.is_none() && self.client.is_renewable(&env))
     }
 
     /// With `--user`, this asks for the password. The first request signs in.

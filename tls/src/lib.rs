@@ -19,6 +19,7 @@ mod host_names;
 mod issued_key;
 mod own_key;
 mod pem_file;
+mod renewed_identity;
 mod restrictions;
 mod unusable;
 
@@ -32,5 +33,6 @@ pub use error::TlsError;
 pub use etcd_certificates::{server_from_files, Flaw, PeerCertificate, PeerRules, Side};
 pub use expiry::Expiry;
 pub use own_key::OwnCertificate;
+pub use renewed_identity::with_renewed_identity;
 pub use restrictions::Restrictions;
 pub use unusable::Unusable;

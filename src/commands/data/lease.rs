@@ -75,11 +75,14 @@ impl LeaseArgs {
                 let lease = cluster.keep_alive(id).await?.ok_or_else(|| ended(id))?;
                 output.print(&format!("renewed for {}", show_duration(lease.ttl_ms)), &terms(lease))
             }
-            Action::KeepAlive(LeaseName { id }) => loop {
-                let renewed = self.cluster.retry_policy().ask(async || cluster.keep_alive(id).await).await?;
-                let Lease { ttl_ms, .. } = renewed.ok_or_else(|| ended(id))?;
-                tokio::time::sleep(Duration::from_millis(ttl_ms / RENEWALS_PER_TTL)).await;
-            },
+            Action::KeepAlive(LeaseName { id }) => {
+                let mut retry_policy = self.cluster.retry_policy();
+                loop {
+                    let renewed = retry_policy.ask(async || cluster.keep_alive(id).await).await?;
+                    let Lease { ttl_ms, .. } = renewed.ok_or_else(|| ended(id))?;
+                    tokio::time::sleep(Duration::from_millis(ttl_ms / RENEWALS_PER_TTL)).await;
+                }
+            }
             Action::Revoke(LeaseName { id }) => match cluster.lease::<Value>(id).await {
                 Err(error) if error.code() == Some("lease_not_found") => {
                     output.print("the lease did not exist", &json!({ "revoked": false }))

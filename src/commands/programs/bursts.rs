@@ -45,7 +45,7 @@ pub struct Bursts<'a> {
     cluster: &'a Cluster,
     keys: Watched<'a>,
     options: WatchOptions,
-    retry_policy: RetryPolicy,
+    pub retry_policy: RetryPolicy,
     /// The longest of the random waits by which several instances react one after the other.
     splay: Duration,
 }
@@ -55,7 +55,7 @@ impl<'a> Bursts<'a> {
         cluster: &'a Cluster,
         keys: Watched<'a>,
         options: WatchOptions,
-        retry_policy: RetryPolicy,
+        mut retry_policy: RetryPolicy,
         splay: Duration,
     ) -> Result<Self, Failure> {
         let watch = retry_policy.ask(async || keys.begin(cluster, options).await).await?;
@@ -99,7 +99,7 @@ impl<'a> Bursts<'a> {
 
     /// A long outage, a restore or a new cluster ends the history of a watch. Whoever names its first revision wants every change, or an error.
     fn may_start_over(&self, error: &RequestError) -> bool {
-        self.retry_policy == RetryPolicy::AnyOutage
+        self.retry_policy.outlasts_outages
             && self.options.since.is_none()
             && matches!(error.code(), Some("compacted" | "future_revision"))
     }

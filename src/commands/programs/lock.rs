@@ -17,7 +17,7 @@ use vaultdb_kv::Key;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
 use crate::commands::output::{remark, show_key};
-use crate::commands::programs::supervisor::{background_command, exit_with, Supervisor};
+use crate::commands::programs::supervisor::{exit_with, to_command, Supervisor};
 use crate::failure::{Failure, EXIT_NOT_FOUND};
 
 /// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.
@@ -50,9 +50,9 @@ pub struct LockArgs {
     /// Give up if the lock is still taken after this time; 0s only tries [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
-    /// When the command has exited, the time between SIGTERM and SIGKILL for its remaining processes
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
-    grace: Duration,
+    /// The time between SIGTERM and SIGKILL [default: no limit for the command, and then 10s for its remaining processes]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    grace: Option<Duration>,
     /// What others see as the holder [default: host and process id]. Without TEXT and a command, print the holder
     #[arg(long, value_name = "TEXT")]
     holder: Option<Option<String>>,
@@ -118,16 +118,19 @@ struct Holder<'a> {
 
 impl Holder<'_> {
     async fn run_command(&self) -> Result<(), Failure> {
+        // From here on, a signal releases the lock instead of leaving it to its TTL.
+        let mut supervisor = Supervisor::new(self.args.grace)?;
         // Nothing tells how old the answer to the lock request is.
-        self.renew().await.map_err(|reason| self.lost(&reason))?;
-        let (mut supervisor, mut command) = (Supervisor::new()?, background_command(&self.args.command));
+        supervisor.between_runs(async { self.renew().await.map_err(|reason| self.lost(&reason)) }).await?;
+        let mut command = to_command(&self.args.command);
         // Not `VAULTDB_…`: those variables are settings.
         command.env("VAULT_FENCE", self.lock.fence.to_string());
-        let mut program = supervisor.start(&mut command, "VAULT_LEASE", &self.lock.lease.to_string())?;
+        let mut program =
+            supervisor.start(&mut command, None, "VAULT_LEASE", &self.lock.lease.to_string())?;
         // The lock is renewed until the last process has ended.
         let finish = async {
             let code = program.wait().await;
-            program.stop(self.args.grace).await;
+            program.stop().await;
             code
         };
         let reason = tokio::select! {
@@ -137,7 +140,7 @@ impl Holder<'_> {
             reason = self.key_lost() => reason,
             code = finish => return exit_with(code),
         };
-        program.stop(STOP_TIME_MAX.min(self.time(KILL_AT) - Instant::now())).await;
+        program.stop_within(STOP_TIME_MAX.min(self.time(KILL_AT) - Instant::now())).await;
         Err(self.lost(&reason))
     }
 

@@ -3,6 +3,7 @@
 pub mod bursts;
 pub mod lock;
 pub mod outage;
+mod processes;
 pub mod run;
 pub mod supervisor;
 pub mod variables;

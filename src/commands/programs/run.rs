@@ -6,7 +6,6 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
@@ -17,7 +16,8 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{remark, show_key};
 use crate::commands::prefix::{neighbors_warning, warn_and_ask, PrefixArgs};
 use crate::commands::programs::bursts::{Bursts, Watched};
-use crate::commands::programs::supervisor::{background_command, exit_with, not_started, Supervisor};
+use crate::commands::programs::outage::RetryPolicy;
+use crate::commands::programs::supervisor::{exit_with, not_started, to_command, Supervisor};
 use crate::commands::programs::variables::{VariableArgs, Variables};
 use crate::failure::Failure;
 
@@ -44,9 +44,9 @@ pub struct RunArgs {
     /// Stop the command and start it again when the environment variables change
     #[arg(long)]
     restart: bool,
-    /// The time between SIGTERM and SIGKILL
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s", requires = "restart")]
-    grace: Duration,
+    /// The time between SIGTERM and SIGKILL [default: 10s, but no limit for the command after a signal from outside]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "restart")]
+    grace: Option<Duration>,
     /// Wait a random time up to this before a restart, so that several instances do not restart at once
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "restart")]
     splay: Option<Duration>,
@@ -70,8 +70,7 @@ impl RunArgs {
         }
         let variables = self.read_first(cluster, prefix).await?;
         // The program takes the place of this process, and so gets its terminal and its signals.
-        let error =
-            Command::new(&self.command[0]).args(&self.command[1..]).envs(environment(&variables)).exec();
+        let error = to_command(&self.command).envs(environment(&variables)).exec();
         Err(not_started(&self.command[0], &error))
     }
 
@@ -82,19 +81,19 @@ impl RunArgs {
             Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), retry_policy, splay)
                 .await?;
         let mut variables = self.read_first(cluster, prefix).await?;
-        let mut supervisor = Supervisor::new()?;
+        let mut supervisor = Supervisor::new(self.grace)?;
         loop {
             let mut program =
-                supervisor.start_run(background_command(&self.command).envs(environment(&variables)))?;
+                supervisor.start_run(to_command(&self.command).envs(environment(&variables)), None)?;
             let changed = tokio::select! {
                 biased;
                 code = program.wait() => {
-                    program.stop(self.grace).await;
+                    program.stop().await;
                     return exit_with(code);
                 }
                 changed = self.read_changed(cluster, prefix, &mut bursts, &variables) => changed,
             };
-            program.stop(self.grace).await;
+            program.stop().await;
             drop(program);
             supervisor.check_stop()?;
             variables = changed?;
@@ -103,7 +102,9 @@ impl RunArgs {
     }
 
     async fn read_first(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Variables, Failure> {
-        let items = self.read(cluster, prefix).await?.ok_or_else(|| Failure::Other(TOO_LARGE.into()))?;
+        let items = read(cluster, prefix, self.cluster.retry_policy())
+            .await?
+            .ok_or_else(|| Failure::Other(TOO_LARGE.into()))?;
         if items.is_empty() {
             remark(&format!("no key has the prefix {}", show_key(prefix)));
         }
@@ -121,7 +122,7 @@ impl RunArgs {
     ) -> Result<Variables, Failure> {
         loop {
             bursts.next(u64::MAX).await?;
-            let Some(items) = self.read(cluster, prefix).await? else {
+            let Some(items) = read(cluster, prefix, bursts.retry_policy).await? else {
                 remark(&format!("the command keeps its environment variables: {TOO_LARGE}"));
                 continue;
             };
@@ -138,17 +139,6 @@ impl RunArgs {
         }
     }
 
-    /// Returns `None` if the keys are too large.
-    async fn read(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {
-        let mut listings = 1;
-        loop {
-            match self.cluster.retry_policy().ask(async || list(cluster, prefix).await).await {
-                Err(error) if error.code() == Some("compacted") && listings < LISTINGS_MAX => listings += 1,
-                result => return result,
-            }
-        }
-    }
-
     fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Variables {
         let (variables, left_out) = self.variables.convert(prefix, items);
         left_out.iter().for_each(|sentence| remark(sentence));
@@ -158,6 +148,21 @@ impl RunArgs {
 
 fn environment(variables: &Variables) -> impl Iterator<Item = (&String, &OsStr)> {
     variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value)))
+}
+
+/// Returns `None` if the keys are too large.
+async fn read(
+    cluster: &Cluster,
+    prefix: &[u8],
+    mut retry_policy: RetryPolicy,
+) -> Result<Option<Vec<Item>>, RequestError> {
+    let mut listings = 1;
+    loop {
+        match retry_policy.ask(async || list(cluster, prefix).await).await {
+            Err(error) if error.code() == Some("compacted") && listings < LISTINGS_MAX => listings += 1,
+            result => return result,
+        }
+    }
 }
 
 async fn list(cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {

@@ -1,20 +1,21 @@
-//! Runs another program in a process group of its own, passes signals on to it, and stops it.
+//! Runs another program in a process group of its own, passes signals on to it, and stops it with all its descendants.
 //!
-//! Invariant: unless it is released, the group does not outlive this process, even if that is killed.
+//! Invariant: unless the program is released, none of its processes outlives this one, even if this one is killed.
 
+use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, PipeReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{
-    self, kill_process, kill_process_group, test_kill_process_group, Pid, Signal, WaitOptions,
-};
-use tokio::time::timeout;
+use rustix::io::Errno;
+use rustix::process::{self, kill_process, test_kill_process_group, Pid, Signal, WaitOptions};
+use tokio::time::{timeout, timeout_at, Instant};
 use vaultdb_kv::unix_ms;
 
 use crate::commands::output::remark;
+use crate::commands::programs::processes::{groups_below, signal_groups, to_group};
 use crate::commands::programs::watchdog::Watchdog;
 use crate::commands::signals::{Signals, EXIT_SIGNALLED};
 use crate::failure::Failure;
@@ -37,18 +38,23 @@ pub struct Supervisor {
     stop: Option<Signal>,
     /// Whether SIGHUP counts as one of them, apart from where it is sent.
     ends_at_hangup: bool,
+    grace: Option<Duration>,
+    /// When SIGKILL is to follow the signal in `stop`.
+    kill_at: Option<Instant>,
 }
 
 impl Supervisor {
-    pub fn new() -> Result<Self, Failure> {
-        // Orphans would otherwise go to a first process that may never reap them, and so stay in their group.
+    /// `grace` is the time between a request to end and SIGKILL. Without it, whoever sends a signal to this process decides how long
+    /// the program may take, and the supervisor's own requests have [`GRACE_DEFAULT`].
+    pub fn new(grace: Option<Duration>) -> Result<Self, Failure> {
+        // Orphans would otherwise go to a first process that may never reap them, and could not be found as descendants.
         #[cfg(target_os = "linux")]
         let _ = process::set_child_subreaper(Some(process::getpid()));
         // Ctrl-Z is caught and dropped: it would suspend only this process.
         let signals =
             Signals::catch(STOP_SIGNALS.into_iter().chain(RELOAD_SIGNALS), [Signal::CHILD, Signal::TSTP]);
         let signals = signals.map_err(|error| Failure::Other(format!("cannot catch signals: {error}")))?;
-        Ok(Self { signals, stop: None, ends_at_hangup: false })
+        Ok(Self { signals, stop: None, ends_at_hangup: false, grace, kill_at: None })
     }
 
     pub fn ending_at_hangup(self) -> Self {
@@ -56,23 +62,29 @@ impl Supervisor {
     }
 
     /// Starts one of many runs of a program.
-    pub fn start_run(&mut self, command: &mut Command) -> Result<Program<'_>, Failure> {
-        self.start(command, "VAULT_RUN", &format!("{}-{}", std::process::id(), unix_ms()))
+    pub fn start_run(
+        &mut self,
+        command: &mut Command,
+        input: Option<PipeReader>,
+    ) -> Result<Program<'_>, Failure> {
+        self.start(command, input, "VAULT_RUN", &format!("{}-{}", std::process::id(), unix_ms()))
     }
 
-    /// The program gets `variable`, whose value no other process may have.
+    /// The program gets `variable`, whose value no other process may have. Without `input`, it reads that of this process.
     pub fn start(
         &mut self,
         command: &mut Command,
+        input: Option<PipeReader>,
         variable: &str,
         value: &str,
     ) -> Result<Program<'_>, Failure> {
-        let started = Watchdog::start(variable, value).and_then(|watchdog| {
-            Ok((watchdog, Pid::from_child(&command.env(variable, value).process_group(0).spawn()?)))
-        });
-        let (mut watchdog, leader) = started.map_err(|error| not_started(command.get_program(), &error))?;
+        let name = command.get_program().to_owned();
+        let mut watchdog = Watchdog::start(variable, value).map_err(|error| not_started(&name, &error))?;
+        let earlier_groups = descendant_groups(&HashSet::new());
+        let leader =
+            spawn(command.env(variable, value), input).map_err(|error| not_started(&name, &error))?;
         watchdog.guard(leader);
-        Ok(Program { supervisor: self, leader, watchdog, code: None, is_released: false })
+        Ok(Program { supervisor: self, leader, earlier_groups, watchdog, code: None, is_released: false })
     }
 
     /// Fails with the exit code of a signal that has asked this process to end.
@@ -99,8 +111,10 @@ impl Supervisor {
 
     async fn next_signal(&mut self) -> Signal {
         let signal = self.signals.next().await;
-        if STOP_SIGNALS.contains(&signal) || (signal == Signal::HUP && self.ends_at_hangup) {
-            self.stop.get_or_insert(signal);
+        let asks_to_end = STOP_SIGNALS.contains(&signal) || (signal == Signal::HUP && self.ends_at_hangup);
+        if asks_to_end && self.stop.is_none() {
+            self.stop = Some(signal);
+            self.kill_at = self.grace.and_then(|grace| Instant::now().checked_add(grace));
         }
         signal
     }
@@ -111,6 +125,8 @@ pub struct Program<'s> {
     supervisor: &'s mut Supervisor,
     /// This is also the id of the group.
     leader: Pid,
+    /// The groups of the watchdog and of what earlier runs have left behind.
+    earlier_groups: HashSet<Pid>,
     watchdog: Watchdog,
     /// The exit code, once the leader is reaped.
     code: Option<i32>,
@@ -129,8 +145,12 @@ impl Program<'_> {
         }
     }
 
-    /// Asks all its processes to end, and kills those that are left after `grace`. Returns when they are gone.
-    pub async fn stop(&mut self, grace: Duration) {
+    /// Asks all its processes to end, and kills those that are left after the supervisor's grace. Returns when they are gone.
+    pub async fn stop(&mut self) {
+        self.stop_within(self.supervisor.grace.unwrap_or(GRACE_DEFAULT)).await;
+    }
+
+    pub async fn stop_within(&mut self, grace: Duration) {
         // If only a start script has died of a signal, the rest has got it, too, and may take a second one as "at once". But the
         // background jobs of a shell ignore SIGINT.
         let is_stopping =
@@ -138,21 +158,27 @@ impl Program<'_> {
         if !is_stopping {
             self.signal_all(Signal::TERM);
         }
-        if timeout(grace, self.wait_for_all()).await.is_err() {
+        if timeout(grace, self.wait_for_all()).await.is_ok() {
+            return;
+        }
+        // The signal is repeated, because a process can begin a new group between the search and the signal.
+        let end = Instant::now() + KILL_WAIT_MAX;
+        while Instant::now() < end {
             self.signal_all(Signal::KILL);
-            if timeout(KILL_WAIT_MAX, self.wait_for_all()).await.is_err() {
-                remark(&format!(
-                    "the process group {} has not ended after SIGKILL",
-                    self.leader.as_raw_nonzero()
-                ));
+            if timeout(GROUP_POLL, self.wait_for_all()).await.is_ok() {
+                return;
             }
         }
+        remark(&format!(
+            "process {} or one that it has started has not ended after SIGKILL",
+            self.leader.as_raw_nonzero()
+        ));
     }
 
     /// Lets the processes go on that the program has left behind, unless this process was asked to end.
     pub async fn release(mut self) {
         match self.supervisor.stop {
-            Some(_) => self.stop(GRACE_DEFAULT).await,
+            Some(_) => self.stop().await,
             None => self.is_released = true,
         }
     }
@@ -160,7 +186,9 @@ impl Program<'_> {
     async fn wait_for_all(&mut self) {
         loop {
             self.reap();
-            if self.code.is_some() && test_kill_process_group(self.leader).is_err() {
+            if self.code.is_some()
+                && self.groups().into_iter().all(|group| test_kill_process_group(group).is_err())
+            {
                 // The id of the group is free for another one now.
                 self.is_released = true;
                 return;
@@ -170,7 +198,14 @@ impl Program<'_> {
     }
 
     async fn forward_signal(&mut self) {
-        let signal = self.supervisor.next_signal().await;
+        let signal = match self.supervisor.kill_at {
+            Some(kill_at) => timeout_at(kill_at, self.supervisor.next_signal()).await,
+            None => Ok(self.supervisor.next_signal().await),
+        };
+        let Ok(signal) = signal else {
+            self.supervisor.kill_at = None;
+            return self.signal_all(Signal::KILL);
+        };
         if STOP_SIGNALS.contains(&signal) {
             self.signal_all(signal);
         } else if RELOAD_SIGNALS.contains(&signal) && self.code.is_none() {
@@ -179,11 +214,16 @@ impl Program<'_> {
     }
 
     fn signal_all(&self, signal: Signal) {
-        // A suspended process would not act on it.
-        for signal in [signal, Signal::CONT] {
-            // All processes may have exited.
-            let _ = kill_process_group(self.leader, signal);
-        }
+        let groups = self.groups();
+        signal_groups(&groups, signal);
+        // A suspended process would not act on the signal.
+        signal_groups(&groups, Signal::CONT);
+    }
+
+    fn groups(&self) -> HashSet<Pid> {
+        let mut groups = descendant_groups(&self.earlier_groups);
+        groups.insert(self.leader);
+        groups
     }
 
     fn reap(&mut self) {
@@ -211,15 +251,41 @@ fn reap() -> impl Iterator<Item = (Pid, i32)> {
     })
 }
 
+/// Orphans become children of this process, so each descendant is below one of its children.
+fn descendant_groups(except: &HashSet<Pid>) -> HashSet<Pid> {
+    let own = std::process::id().cast_signed();
+    groups_below(|child| {
+        child.parent == own && to_group(child.group).is_some_and(|group| !except.contains(&group))
+    })
+}
+
 /// Takes the program and its arguments.
-pub fn background_command(words: &[OsString]) -> Command {
+pub fn to_command(words: &[OsString]) -> Command {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
-    // A group in the background is suspended when it reads the terminal.
-    if io::stdin().is_terminal() {
-        command.stdin(Stdio::null());
-    }
     command
+}
+
+fn spawn(command: &mut Command, input: Option<PipeReader>) -> io::Result<Pid> {
+    let spawn_in_new_group = |command: &mut Command| {
+        command.stdin(match &input {
+            Some(pipe) => pipe.try_clone()?.into(),
+            // A group in the background is suspended when it reads the terminal.
+            None if io::stdin().is_terminal() => Stdio::null(),
+            None => Stdio::inherit(),
+        });
+        command.process_group(0).spawn().map(|child| Pid::from_child(&child))
+    };
+    match spawn_in_new_group(command) {
+        // A script without `#!` is one for the shell, as with execvp(3). The shell's own `exec` searches PATH for it.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", r#"exec "$0" "$@""#]).arg(command.get_program()).args(command.get_args());
+            shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+            spawn_in_new_group(&mut shell).map_err(|_| error)
+        }
+        spawned => spawned,
+    }
 }
 
 pub fn not_started(program: &OsStr, error: &io::Error) -> Failure {

@@ -1,7 +1,7 @@
 //! `vaultdb watch`: prints changes, or runs a command after them, until it is interrupted.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Write};
+use std::io::{self, PipeReader, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 use std::thread;
@@ -16,7 +16,7 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{is_terminal, print_part, remark, show_key, to_json, Output};
 use crate::commands::prefix::PrefixArgs;
 use crate::commands::programs::bursts::{watch_ended, Burst, Bursts, Watched};
-use crate::commands::programs::supervisor::{background_command, exit_with, not_started, Supervisor};
+use crate::commands::programs::supervisor::{exit_with, not_started, to_command, Supervisor, GRACE_DEFAULT};
 use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
@@ -123,7 +123,7 @@ async fn run_on_changes(
     runs_at_start: bool,
     mut revisions: u64,
 ) -> Result<(), Failure> {
-    let (mut supervisor, mut code) = (Supervisor::new()?.ending_at_hangup(), 0);
+    let (mut supervisor, mut code) = (Supervisor::new(Some(GRACE_DEFAULT))?.ending_at_hangup(), 0);
     if runs_at_start {
         code = run(&mut supervisor, words, Burst::default(), bursts.watch.revision()).await?;
     }
@@ -143,8 +143,9 @@ async fn run(
     reached: Revision,
 ) -> Result<i32, Failure> {
     let revision = burst.last.as_ref().map_or(reached, |last| last.revision);
-    let mut command = prepare(words, burst, revision).map_err(|error| not_started(&words[0], &error))?;
-    let mut program = supervisor.start_run(&mut command)?;
+    let (mut command, input) =
+        prepare(words, burst, revision).map_err(|error| not_started(&words[0], &error))?;
+    let mut program = supervisor.start_run(&mut command, Some(input))?;
     // It holds the input open, and so would keep the thread that writes it waiting.
     drop(command);
     let code = program.wait().await;
@@ -156,7 +157,11 @@ async fn run(
     Ok(code)
 }
 
-fn prepare(words: &[OsString], Burst { input, last, .. }: Burst, revision: Revision) -> io::Result<Command> {
+fn prepare(
+    words: &[OsString],
+    Burst { input, last, .. }: Burst,
+    revision: Revision,
+) -> io::Result<(Command, PipeReader)> {
     let (kind, key) = match &last {
         None => ("start", &[][..]),
         Some(Event { key, after, .. }) => (if after.is_some() { "set" } else { "delete" }, &key[..]),
@@ -164,13 +169,9 @@ fn prepare(words: &[OsString], Burst { input, last, .. }: Burst, revision: Revis
     // No variable can hold a zero byte.
     let key = OsStr::from_bytes(if key.contains(&0) { &[] } else { key });
     let (reader, mut writer) = io::pipe()?;
-    let mut command = background_command(words);
-    command
-        .stdin(reader)
-        .env("VAULT_EVENT", kind)
-        .env("VAULT_KEY", key)
-        .env("VAULT_REVISION", revision.to_string());
+    let mut command = to_command(words);
+    command.env("VAULT_EVENT", kind).env("VAULT_KEY", key).env("VAULT_REVISION", revision.to_string());
     // The command need not read its input.
     thread::Builder::new().spawn(move || writer.write_all(input.as_bytes()))?;
-    Ok(command)
+    Ok((command, reader))
 }

@@ -1,21 +1,25 @@
-//! A second process of this binary, which kills a process group if its supervisor dies.
+//! A second process of this binary, which kills the processes of a program if its supervisor dies.
 //!
-//! It reads the id of the group, and then waits for the end of its input. If the supervisor dies before it has sent the id, the
-//! program may already run. The watchdog then finds it by a variable of its environment.
+//! The watchdog reads the id of the program's group, and then waits for the end of its input. It also looks for a variable of the
+//! program's environment. That finds orphans in other groups, and a program whose supervisor died before it had sent the id.
 
+use std::env;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::{env, fs};
 
-use rustix::process::{kill_process_group, Pid, Signal};
+use rustix::process::{Pid, Signal};
 use vaultdb_kv::failpoint;
+
+use crate::commands::programs::processes::{groups_below, signal_groups, to_group};
 
 /// Has `NAME=VALUE` of that variable. Not `VAULTDB_…`: those variables are settings.
 const VARIABLE: &str = "VAULT_WATCHDOG";
+/// A process can begin a new group between the search and the signal.
+const KILL_ROUNDS: usize = 3;
 
-/// Dropping it leaves the group alone.
+/// Dropping it leaves the program alone.
 pub struct Watchdog(Option<Child>);
 
 impl Watchdog {
@@ -54,29 +58,14 @@ impl Drop for Watchdog {
 /// Returns `false` at once, unless this process was started as a watchdog.
 pub fn serve() -> bool {
     let Ok(marker) = env::var(VARIABLE) else { return false };
-    let groups = match parse_pid(io::read_to_string(io::stdin()).unwrap_or_default().trim()) {
-        Some(group) => vec![group],
-        None => processes_with(&marker),
-    };
-    for group in groups {
-        // Only the leader has the id of the group, and it may have ended.
-        let _ = kill_process_group(group, Signal::KILL);
+    let announced = io::read_to_string(io::stdin()).unwrap_or_default().trim().parse().ok();
+    for _ in 0..KILL_ROUNDS {
+        let mut groups =
+            groups_below(|process| Some(process.group) == announced || process.was_started_with(&marker));
+        groups.extend(announced.and_then(to_group));
+        signal_groups(&groups, Signal::KILL);
     }
     true
-}
-
-fn processes_with(marker: &str) -> Vec<Pid> {
-    let has_marker =
-        |environment: Vec<u8>| environment.split(|byte| *byte == 0).any(|one| one == marker.as_bytes());
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes
-        .filter(|process| fs::read(process.path().join("environ")).is_ok_and(has_marker))
-        .filter_map(|process| parse_pid(process.file_name().to_str()?))
-        .collect()
-}
-
-fn parse_pid(text: &str) -> Option<Pid> {
-    Pid::from_raw(text.parse().ok().filter(|id| *id > 1)?)
 }
 
 /// The link of Linux still works after an upgrade has replaced the file.

@@ -58,7 +58,7 @@ impl Drop for Job {
 
 fn lock(cluster: &Cluster, args: &[&str], script: &str) -> Command {
     let mut command = client(cluster, &["lock"]);
-    command.args(args).args(["--grace", "100ms", "--", "sh", "-c", script]);
+    command.args(args).args(["--grace", "3s", "--", "sh", "-c", script]);
     command
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use vaultdb_client::tls::trust_authority;
 use vaultdb_client::{Credentials, Listing, Options, WatchOptions, WriteError};
 
-use crate::support::commands::{client, input, output_of, succeeds, Running};
+use crate::support::commands::{client, fails, input, output_of, succeeds, Running};
 use crate::support::{eventually, Cluster, Plan};
 
 fn connect(cluster: &Cluster) -> vaultdb_client::Cluster {
@@ -92,6 +92,51 @@ fn a_waiter_for_a_lock_outlives_its_first_token() {
     issue();
     output_of(&cluster, "del l/a/holder");
     assert_eq!(waiter.exit_code(), Some(0));
+}
+
+#[test]
+fn a_program_outlives_credentials_that_are_renewed_late() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    let dir = &cluster.dir();
+    let issue = || {
+        let mut create =
+            client(&cluster, &["token", "create", "app", "--read", "app/", "--certificate", "new"]);
+        assert!(create.current_dir(dir).output().unwrap().status.success());
+        for name in ["cert.pem", "key.pem"] {
+            fs::rename(dir.join("new").join(name), dir.join(name)).unwrap();
+        }
+        fs::remove_dir_all(dir.join("new")).unwrap();
+        fs::write(dir.join("token"), output_of(&cluster, "token create file --read app/")).unwrap();
+    };
+    let run = |flags: &str| {
+        let mut command = client(&cluster, &["run", "app/", "--restart"]);
+        command.args(flags.split(' ')).args(["--", "sh", "-c", "echo $N; exec sleep 600"]);
+        command.env_remove("VAULTDB_TOKEN").env_remove("N").current_dir(dir);
+        command
+    };
+    issue();
+    cluster.must_put(0, "app/N", "1");
+    let kinds = ["--token-file token", "--client-cert cert.pem --client-key key.pem"];
+    let programs = kinds.map(|flags| {
+        let mut command = run(flags);
+        command.stderr(fs::File::create(dir.join(flags)).unwrap());
+        Running::start(command)
+    });
+    assert_eq!(programs.each_ref().map(Running::line), ["1", "1"]);
+    for name in ["app", "file"] {
+        output_of(&cluster, &format!("token revoke {name}"));
+    }
+    for flags in kinds {
+        // Credentials that have never worked are not waited for.
+        fails(&mut run(flags), 1, &["401"]);
+        eventually("the command waits", Duration::from_secs(60), || {
+            let said = fs::read_to_string(dir.join(flags)).unwrap();
+            said.contains("waiting for new credentials").then_some(()).ok_or(said)
+        });
+    }
+    issue();
+    cluster.must_put(0, "app/N", "2");
+    assert_eq!(programs.each_ref().map(Running::line), ["2", "2"]);
 }
 
 async fn rest_of(mut listing: Listing) -> Result<usize, Option<String>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{kill_process, Pid, Signal};
 
-use crate::support::commands::{client, output_of, variables, Running};
+use crate::support::commands::{client, output_of, succeeds, variables, Running};
 use crate::support::{can_run, eventually, skip, Cluster};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -59,6 +59,89 @@ fn background_jobs_that_ignore_an_interrupt_get_sigterm() {
     lock.signal(Signal::INT);
     let_stop(&cluster, &lock);
     assert_eq!(lock.exit_code(), Some(130));
+}
+
+/// Each script prints the id of a job in a process group of its own. The last job is an orphan that ignores SIGTERM.
+const JOBS_IN_OTHER_GROUPS: [&str; 3] = [
+    "env -i timeout 600 sh -c 'echo $$; exec sleep 600'; true",
+    "exec bash -c 'set -m; sleep 600 & echo $!; wait'",
+    "bash -c 'set -m; trap \"\" TERM; sleep 600 & echo $!'; sleep 600",
+];
+
+fn is_running(id: &str) -> bool {
+    // The command line of a zombie is empty.
+    fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| !line.is_empty())
+}
+
+#[test]
+fn a_job_in_another_group_ends_before_the_next_run_and_before_its_lock_is_free() {
+    let cluster = Cluster::start(1);
+    for script in JOBS_IN_OTHER_GROUPS {
+        let mut lock = start(&cluster, "lock job --grace 1s", script);
+        let job = lock.line();
+        lock.terminate();
+        assert!(!is_running(&job), "{script}");
+
+        let run = start(&cluster, "run app/ --restart --grace 1s", script);
+        let first = run.line();
+        cluster.must_put(0, "app/N", &first);
+        let second = run.line();
+        assert!(!is_running(&first), "{script}");
+        run.signal(Signal::KILL);
+        eventually("the watchdog has killed the job", LIMIT, || {
+            (!is_running(&second)).then_some(()).ok_or(script.to_owned())
+        });
+    }
+}
+
+#[test]
+fn a_daemon_and_what_an_earlier_run_has_left_are_not_stopped() {
+    let cluster = Cluster::start(1);
+    let script = r#"job='echo $$; exec sleep 60'
+if [ "$VAULT_EVENT" = start ]; then timeout 60 sh -c "$job" & else setsid sh -c "$job" & wait; fi"#;
+    let mut watch = start(&cluster, "watch app/ --initial", script);
+    let earlier = watch.line();
+    cluster.must_put(0, "app/N", "1");
+    let daemon = watch.line();
+    assert_eq!(watch.terminate(), Some(143));
+    for id in [earlier, daemon] {
+        eventually("the process runs", LIMIT, || is_running(&id).then_some(()).ok_or(id.clone()));
+        kill_process(Pid::from_raw(id.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+    }
+}
+
+#[test]
+fn sigkill_follows_a_signal_from_outside_only_with_a_grace() {
+    let cluster = Cluster::start(1);
+    let [unlimited, limited @ ..] =
+        ["lock a", "lock b --grace 1s", "run app/ --restart --grace 1s", "watch app/ --initial"].map(
+            |words| {
+                let command = start(&cluster, words, "trap '' TERM; echo $$; exec sleep 600");
+                let job = command.line();
+                command.signal(Signal::TERM);
+                (command, job)
+            },
+        );
+    assert_eq!(limited.map(|(mut command, _)| command.exit_code()), [137, 137, 143].map(Some));
+    assert!(is_running(&unlimited.1));
+}
+
+#[test]
+fn a_script_needs_no_first_line() {
+    let cluster = Cluster::start(1);
+    let write = r#"echo 'echo "$1${VAULT_FENCE:+ locked}"; cat' >script; chmod +x script"#;
+    succeeds(Command::new("sh").args(["-c", write]).current_dir(cluster.dir()));
+    cluster.must_put(0, "app/N", "1");
+    let output = |words: &str| {
+        let mut command = client(&cluster, &[]);
+        command.args(words.split(' ')).args(["--", "./script", "a b"]).current_dir(cluster.dir());
+        String::from_utf8(succeeds(&mut command)).unwrap()
+    };
+    assert_eq!(
+        ["run app/", "run app/ --restart", "lock job"].map(output),
+        ["a b\n", "a b\n", "a b locked\n"]
+    );
+    assert!(output("watch app/ --since 1 --count 1").starts_with("a b\n{\"key\":\"app/N\""));
 }
 
 #[test]
