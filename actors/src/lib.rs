@@ -40,7 +40,7 @@ pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIE
 pub use api::page_stream::PageStream;
 pub use api::probes::{
     certificate_expiry, connection_usage, has_withdrawn, is_short_of_answer_memory, liveness, readiness,
-    serves_reads, standing, start_obstacle, SECOND_CLUSTER,
+    serves_reads, standing, start_obstacle, withdrawn, SECOND_CLUSTER,
 };
 pub use api::range_pages::{ItemFormat, RangePage, RangePages, RangeRest};
 pub use api::transactions::{

@@ -1,6 +1,7 @@
 //! The handles that all parts of a running node share.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,8 @@ pub struct Context {
     pub last_transfer: Mutex<Option<(u64, Instant)>>,
     /// The last term for which an operator has chosen this node as the leader, and the processes that were known then.
     pub chosen: Mutex<Option<(u64, Vec<SiteClaim>)>>,
+    /// `members.json` has a membership with this node, or cannot be written.
+    pub has_saved_members: AtomicBool,
     pub campaign_backoff: CampaignBackoff,
     /// For how long this node has looked for a leader with a majority; zero while it has one.
     pub leaderless: watch::Sender<Duration>,

@@ -1,6 +1,7 @@
 //! The public handle to a node's consensus.
 
 use std::future::Future;
+use std::sync::atomic::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -246,6 +247,16 @@ impl Consensus {
     /// Cheap enough for each request.
     pub fn standing(&self) -> Arc<SplitBrainStatus> {
         self.running.standing.current()
+    }
+
+    /// Resolves once this node has given way to another cluster.
+    pub async fn withdrawn(&self) {
+        self.running.standing.withdrawn().await;
+    }
+
+    /// Whether this node could find its cluster again if its data were damaged now.
+    pub fn has_saved_members(&self) -> bool {
+        self.running.context.has_saved_members.load(Ordering::Relaxed)
     }
 
     /// Resolves once this node is to stop, [give up its cluster](crate::bootstrap::abandon_cluster), and start again.

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,12 +64,16 @@ impl HintFiles {
         let mut roles = context.roles_changed.subscribe();
         let mut saved_membership = None;
         loop {
-            let membership = *context.membership().log_id();
+            let current = context.membership();
+            let membership = *current.log_id();
+            let is_member = current.get_node(&context.me.id).is_some();
             // A node that has just joined knows no members yet.
             if membership.is_some() {
                 if saved_membership != membership && self.members.save(Members::current(&context)).await {
                     saved_membership = membership;
                 }
+                // A failure counts too, because a node with a full disk must still become ready.
+                context.has_saved_members.fetch_or(is_member, Ordering::Relaxed);
                 self.addresses.save(Addresses::current(&context)).await;
                 self.sites.save(Sites::current(&context)).await;
             }

@@ -318,6 +318,7 @@ async fn start_raft(
         last_transfer: Mutex::default(),
         campaign_backoff: Default::default(),
         chosen: Mutex::default(),
+        has_saved_members: config.node.data_dir.is_none().into(),
         leaderless: watch::Sender::default(),
         fatal: watch::channel(None).0,
         dismissed: watch::channel(None).0,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::stream::{unfold, FuturesUnordered, Stream, StreamExt};
 use tokio::time::sleep;
 use tonic::Code;
-use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_MAX};
+use vaultdb_actors::{leader_lost, withdrawn, LagCheck, WorkerHandle, LEADERLESS_MAX, SECOND_CLUSTER};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -57,9 +57,11 @@ pub(crate) fn answer(
 pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
     let (worker, caller, requires_leader) = (call.worker.clone(), call.caller.clone(), call.requires_leader);
     let is_watch = matches!(call.method, Method::Watch | Method::Observe);
+    let is_for_applications = call.method.is_for_applications();
     async move {
         tokio::select! {
             () = worker.shared.stop.wait() => Error::STOPPED,
+            () = withdrawn(&worker.node), if is_for_applications => Error::new(Code::Unavailable, SECOND_CLUSTER),
             () = caller.ended(&worker.node) => Error::INVALID_TOKEN,
             () = leader_lost(&worker.node, LEADERLESS_MAX), if requires_leader => Error::NO_LEADER,
             // Clients resume after this error, on their next endpoint.

@@ -128,7 +128,10 @@ impl Connection {
         if buffer.filled().len() > before {
             self.is_asked = true;
             self.pipeline.next_epoch();
-        } else if let Some(wait) = &mut self.half_closed {
+            return Poll::Ready(Ok(()));
+        }
+        self.pipeline.note_end_of_input();
+        if let Some(wait) = &mut self.half_closed {
             if !self.pipeline.is_idle() {
                 // The socket limits the wait for a client that does not read.
                 if self.is_blocked {

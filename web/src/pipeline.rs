@@ -16,8 +16,11 @@ use actix_http::error::DispatchError;
 use actix_http::{Extensions, HttpMessage, Request};
 use bytes::Bytes;
 use memchr::memchr_iter;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 use vaultdb_kv::Revision;
+
+use crate::route::Route;
 
 /// Requests that wait for an earlier one to be answered. actix-http decodes no more once there are 16.
 pub(crate) const WAITING_MAX: usize = 15;
@@ -45,6 +48,9 @@ struct State {
     owes_answer: Cell<bool>,
     /// Whether actix-http got a part of a request since the last answer.
     has_part: Cell<bool>,
+    /// Whether the client has closed its sending side.
+    has_input_ended: Cell<bool>,
+    end_of_input: Notify,
     /// Counts what a later read must not overtake: the arrival of data, and requests that may write.
     epoch: Cell<u64>,
     /// The epoch in which the last successful linearizable read began, and the revision that it saw.
@@ -112,6 +118,10 @@ impl Pipeline {
         state.owes_answer.set(true);
         if !request.method().is_safe() {
             pipeline.next_epoch();
+            // Other requests save the allocation.
+            if Route::Lock.match_path(request.path()).is_some() {
+                request.extensions_mut().insert(pipeline.clone());
+            }
         }
         let shared = SharedConfirmation { state: Rc::clone(state), epoch: state.epoch.get() };
         // A lone request saves the allocation.
@@ -119,6 +129,26 @@ impl Pipeline {
             request.extensions_mut().insert(shared);
         }
         Some(Served { state: Rc::clone(state), is_chunked: request.chunked().unwrap_or(false) })
+    }
+
+    /// Returns the pipeline of a request that changes a lock.
+    pub(crate) fn of(request: &impl HttpMessage) -> Self {
+        request.extensions().get::<Self>().cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn note_end_of_input(&self) {
+        self.0.has_input_ended.set(true);
+        self.0.end_of_input.notify_waiters();
+    }
+
+    pub(crate) fn has_input_ended(&self) -> bool {
+        self.0.has_input_ended.get()
+    }
+
+    pub(crate) async fn input_ended(&self) {
+        if !self.has_input_ended() {
+            self.0.end_of_input.notified().await;
+        }
     }
 
     pub(crate) fn next_epoch(&self) {

@@ -205,7 +205,7 @@ impl Route {
         }
     }
 
-    fn match_path(self, path: &str) -> Option<&str> {
+    pub(crate) fn match_path(self, path: &str) -> Option<&str> {
         let Some((prefix, suffix)) = AFFIXES[self as usize] else {
             return (path == self.pattern()).then_some("");
         };

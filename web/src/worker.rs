@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use actix_web::http::Version;
 use actix_web::HttpRequest;
 use vaultdb_actors::{
-    has_withdrawn, read_history, ConnectionLimit, Deadline, History, ReadFailure, WorkerHandle,
+    has_withdrawn, read_history, withdrawn, ConnectionLimit, Deadline, History, ReadFailure, WorkerHandle,
     SECOND_CLUSTER,
 };
 use vaultdb_edge::{owned_leases, Caller, Edge, Permit, StopSignal};
@@ -41,6 +41,14 @@ impl Worker {
             permit.start_waiting()?;
         }
         Ok(permit)
+    }
+
+    /// Resolves once this node no longer serves keys, leases and locks. Each of their streams and waits ends then.
+    pub(crate) async fn stops_serving(&self) {
+        tokio::select! {
+            () = self.shared.stop.wait() => {}
+            () = withdrawn(&self.node) => {}
+        }
     }
 
     /// # Errors

@@ -60,6 +60,9 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
         check("voter", (!is_voter).then(|| "the node is not a voter yet".into())),
         check("reachable", unreached),
     ]);
+    if is_voter && replica.consensus().is_some_and(|consensus| !consensus.has_saved_members()) {
+        checks.push(check("members", Some("the node has not saved the members of its cluster yet".into())));
+    }
     checks.extend(start_obstacle(handle).map(|reason| check("identity", Some(reason))));
     checks
 }
@@ -147,4 +150,12 @@ pub fn standing(handle: &WorkerHandle) -> Option<Arc<SplitBrainStatus>> {
 /// Whether the node must serve no keys, because it belongs to another cluster than the one that it has founded.
 pub fn has_withdrawn(handle: &WorkerHandle) -> bool {
     standing(handle).is_some_and(|standing| standing.has_withdrawn)
+}
+
+/// Resolves once [`has_withdrawn`] is true. A stream or a waiting call for keys, leases or locks must end then.
+pub async fn withdrawn(handle: &WorkerHandle) {
+    match handle.state().consensus() {
+        Some(consensus) => consensus.withdrawn().await,
+        None => std::future::pending().await,
+    }
 }

@@ -247,7 +247,7 @@ impl<'a> Start<'a> {
                 self.save().map(|()| Outcome::IsMember { founding: false })
             }
             Step::Propose(proposal) => self.propose(proposal).await,
-            Step::Accept(_) => Ok(self.wait("waiting to form a cluster: another node prepares it".into())),
+            Step::Accept(_) => Ok(self.wait_for_plan("another node prepares it")),
             Step::Begin(plan) => {
                 self.identity.found(plan);
                 self.save().map(|()| Outcome::IsMember { founding: false })
@@ -309,7 +309,7 @@ impl<'a> Start<'a> {
     async fn propose(&mut self, proposal: Proposal) -> Result<Outcome, BootError> {
         let plan = match self.port.during(self.formation.propose(&proposal.voters)).await {
             Ok(plan) => plan,
-            Err(reason) => return Ok(self.wait(format!("waiting to form a cluster: {reason}"))),
+            Err(reason) => return Ok(self.wait_for_plan(&reason)),
         };
         if self.facts.me.has_data() {
             self.wait("restoring the data of the new cluster".into());
@@ -391,6 +391,10 @@ impl<'a> Start<'a> {
 
     fn wait(&mut self, situation: String) -> Outcome {
         self.report(Level::Info, Notice::of_progress(situation))
+    }
+
+    fn wait_for_plan(&mut self, reason: &str) -> Outcome {
+        self.report(Level::Info, Notice::of_plan(reason))
     }
 
     fn report(&mut self, level: Level, notice: Notice) -> Outcome {

@@ -25,13 +25,14 @@ pub async fn wait_for_leader(consensus: &Consensus) {
             Err(_) => log::info!("{}", notice(consensus)),
         }
     }
-    // A new cluster gets its version last, unless a founder is down. It serves requests without one.
-    let has_version = async {
-        while consensus.status().version == version::UNSET {
+    // A new cluster gets its version last, unless a founder is down. It serves requests without one. A node that has joined
+    // saves the members once the leader has sent them.
+    let is_settled = async {
+        while consensus.status().version == version::UNSET || !consensus.has_saved_members() {
             sleep(VERSION_POLL).await;
         }
     };
-    let _ = timeout(CHECK_INTERVAL, has_version).await;
+    let _ = timeout(CHECK_INTERVAL, is_settled).await;
 }
 
 /// Returns once a majority has elected a leader and this node has the data. That commits a takeover.

@@ -46,6 +46,13 @@ impl Notice {
     pub(super) fn of_progress(situation: String) -> Self {
         Self { situation, ways_out: "The node continues by itself".into() }
     }
+
+    /// A node with damaged data answers like a new one, but never forms a cluster. So this wait may need an operator.
+    pub(super) fn of_plan(reason: &str) -> Self {
+        let ways_out = "If this lasts, read the logs of the other nodes. If their data is damaged, run `vaultdb check` on each, and see \
+                        docs/operate/recovery.md";
+        Self { situation: format!("waiting to form a cluster: {reason}"), ways_out: ways_out.into() }
+    }
 }
 
 impl fmt::Display for Notice {

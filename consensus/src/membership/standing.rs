@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{watch, Mutex, Notify};
 use uuid::Uuid;
 use vaultdb_kv::{unix_ms, Revision};
 
@@ -73,7 +73,7 @@ pub struct StandingWatch {
     pub starts_over: Notify,
     remembered: RwLock<OtherClusters>,
     saving: Mutex<()>,
-    current: RwLock<Arc<SplitBrainStatus>>,
+    current: watch::Sender<Arc<SplitBrainStatus>>,
 }
 
 impl StandingWatch {
@@ -88,14 +88,19 @@ impl StandingWatch {
             callers: Callers::default(),
             starts_over: Notify::new(),
             saving: Mutex::default(),
-            current: RwLock::default(),
+            current: watch::Sender::default(),
         };
         watch.update();
         watch
     }
 
     pub fn current(&self) -> Arc<SplitBrainStatus> {
-        self.current.read().clone()
+        self.current.borrow().clone()
+    }
+
+    pub async fn withdrawn(&self) {
+        // The channel cannot be closed while `self` holds its sender.
+        let _ = self.current.subscribe().wait_for(|status| status.has_withdrawn).await;
     }
 
     pub fn may_give_way(&self) -> bool {
@@ -159,7 +164,7 @@ impl StandingWatch {
         let callers = self.calls.lasting(Instant::now());
         let first = self.find_first(&callers);
         let remembered = self.remembered.read();
-        *self.current.write() = Arc::new(SplitBrainStatus {
+        let status = SplitBrainStatus {
             cluster_id: self.context.me.cluster_id.clone(),
             replaces: remembered.replaces.clone(),
             is_second: first.is_some(),
@@ -167,7 +172,11 @@ impl StandingWatch {
             has_withdrawn: remembered.has_withdrawn,
             other_peer: self.context.peers.other_cluster(),
             mode: self.context.mode,
-        });
+        };
+        // Every open stream is a subscriber, so only a change is sent.
+        if *self.current() != status {
+            self.current.send_replace(status.into());
+        }
     }
 
     /// The cluster that clients mean, if that is not this node's.

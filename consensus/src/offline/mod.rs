@@ -12,3 +12,5 @@ pub use inspection::{inspect, Inspection, Remedy, Source};
 pub(crate) use restore::begin_log;
 pub use restore::{restore, RestorePlan, Restored};
 pub use revision_jump::OldState;
+
+pub use crate::repair::quarantine::data_before_rebuild;

@@ -9,7 +9,7 @@
 //! the same cluster under a new id ([ADR 11](../../../docs/design/repair.md#adr-11-corruption)). Each step is one atomic change of the
 //! directory. After a crash the next start continues with the step that follows.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -177,6 +177,16 @@ pub fn mark(data_dir: &Path, reason: Reason) -> Result<(), StorageError> {
 /// [`QuarantineError::Refused`] when the record is damaged and there is no identity: then its phase is unknown.
 pub fn found(data_dir: &Path) -> Result<Option<(Phase, String)>, QuarantineError> {
     Ok(load(data_dir)?.map(|record| (record.phase, record.reason.to_string())))
+}
+
+/// Returns the directory with the data from before a rebuild, unless the rebuild is known to be complete.
+pub fn data_before_rebuild(data_dir: &Path) -> Option<PathBuf> {
+    let first = data_dir.join(FIRST);
+    match found(data_dir) {
+        Ok(Some((Phase::Over, _))) => None,
+        _ if first.is_dir() => Some(first),
+        _ => Some(data_dir.join(QUARANTINED)).filter(|dir| dir.is_dir()),
+    }
 }
 
 fn load(data_dir: &Path) -> Result<Option<Record>, QuarantineError> {

@@ -45,6 +45,20 @@ fn damaged(message: &str) -> Reason {
 }
 
 #[test]
+fn earlier_data_are_named_until_the_rebuild_is_over() {
+    let dir = member();
+    let dir = dir.path();
+    mark(dir, damaged(REASON)).unwrap();
+    assert_eq!(data_before_rebuild(dir), None);
+    set_aside(dir, "a", &[]).unwrap();
+    assert_eq!(data_before_rebuild(dir), Some(dir.join(QUARANTINED)));
+    joined(dir).unwrap();
+    assert_eq!(data_before_rebuild(dir), Some(dir.join(QUARANTINED)));
+    over(dir).unwrap();
+    assert_eq!(data_before_rebuild(dir), None);
+}
+
+#[test]
 fn continues_after_a_kill_at_any_step() {
     for killed_after in 0.. {
         let dir = member();

@@ -38,7 +38,9 @@ pub fn check(file: &Path) -> Result<(), Failure> {
     let progress = progress::of_time("verifying");
     let scratch_dir = std::env::temp_dir();
     let report = match Input::open(file, &scratch_dir)? {
-        (name, Input::Backup { reader, .. }) => verify(name, reader)?.report(name, "intact"),
+        (name, Input::Backup(input)) => verify(name, input.reader)
+            .map_err(|failure| input.packing.explain(name, failure))?
+            .report(name, "intact"),
         (name, Input::Etcd(database)) => {
             verify_etcd(name, &database, &scratch_dir).map_err(failed_at(name))?
         }

@@ -11,6 +11,7 @@ use vaultdb_etcd_data::{is_data_directory, is_database, DataDirectory, Database,
 use vaultdb_kv::backup::Piece;
 use vaultdb_storage::BackupFile;
 
+use crate::commands::backup::packing::Packing;
 use crate::commands::progress;
 use crate::etcd_layout::Layout;
 use crate::failure::Failure;
@@ -20,12 +21,15 @@ use crate::input_file::{is_standard_stream, take_stdin};
 const PIPE_BYTES_MAX: u64 = 128 << 30;
 
 pub enum Input {
-    /// `bytes` is 0 for a pipe.
-    Backup {
-        reader: Box<dyn Read>,
-        bytes: u64,
-    },
+    Backup(BackupInput),
     Etcd(Database),
+}
+
+pub struct BackupInput {
+    pub reader: Box<dyn Read>,
+    /// This is 0 for a pipe.
+    bytes: u64,
+    pub packing: Packing,
 }
 
 impl Input {
@@ -55,9 +59,10 @@ impl Input {
         let mut magic = Vec::new();
         reader.by_ref().take(MAGIC_END as u64).read_to_end(&mut magic).map_err(failed_at(name))?;
         let is_etcd = is_database(&magic);
+        let packing = Packing::of(&magic);
         let reader = Box::new(Cursor::new(magic).chain(reader));
         if !is_etcd {
-            return Ok((name, Self::Backup { reader, bytes }));
+            return Ok((name, Self::Backup(BackupInput { reader, bytes, packing })));
         }
         let opened = if bytes > 0 { File::open(file) } else { copy_of_pipe(reader, scratch_dir) };
         let database = Database::open(opened.map_err(failed_at(name))?).map_err(failed_at(name))?;
@@ -68,8 +73,7 @@ impl Input {
 /// Verifies the pieces of an [`Input::Backup`] on their way, and shows the progress. It may be a full backup from an archive.
 pub fn read_backup(
     name: &Path,
-    reader: Box<dyn Read>,
-    bytes: u64,
+    BackupInput { reader, bytes, packing }: BackupInput,
     activity: &str,
 ) -> impl Iterator<Item = Result<Piece, Failure>> {
     let progress = match bytes {
@@ -77,7 +81,10 @@ pub fn read_backup(
         _ => progress::of_total_bytes(activity, bytes),
     };
     let mut backup = BackupFile::new(name, Decompressed::of_file(progress.wrap_read(reader)));
-    from_fn(move || backup.next_piece().map_err(Failure::other).transpose())
+    let name = name.to_owned();
+    from_fn(move || {
+        backup.next_piece().map_err(|error| packing.explain(&name, Failure::other(error))).transpose()
+    })
 }
 
 /// A snapshot cannot be read from front to back, so one from a pipe needs a copy.

@@ -7,6 +7,7 @@ mod etcd_file;
 mod file;
 mod input;
 mod listing;
+mod packing;
 mod place;
 
 pub use command::BackupArgs;

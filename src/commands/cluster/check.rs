@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use vaultdb_consensus::offline::{inspect, Inspection, Remedy, Source};
+use vaultdb_consensus::offline::{data_before_rebuild, inspect, Inspection, Remedy, Source};
 use vaultdb_storage::migration::lacks_format;
 use vaultdb_storage::{DamageKind, LogId, StoreOptions};
 
@@ -63,6 +63,13 @@ impl Check {
         let found = inspect(&dir, &StoreOptions::default())?;
         let secret = find_damaged_secret(&dir);
         let advice = if secret.is_some() && found.damage().is_none() { SECRET } else { advise(&found) };
+        let advice = match data_before_rebuild(&dir) {
+            Some(earlier) if found.damage().or(secret.as_deref()).is_none() && !is_recovering(&found) => {
+                explain_rebuild(&earlier)
+            }
+            Some(earlier) => format!("{advice}\n{}", explain_rebuild(&earlier)),
+            None => advice.to_owned(),
+        };
         print(format!(
             "{}{advice}\n",
             describe(&found, found.recovery(&dir)?.map(|kept| kept.last_log), secret.as_ref())
@@ -72,7 +79,9 @@ impl Check {
 }
 
 fn has_data(dir: &Path) -> bool {
-    was_started(dir) || ["identity.json", "rocksdb"].iter().any(|part| dir.join(part).exists())
+    was_started(dir)
+        || data_before_rebuild(dir).is_some()
+        || ["identity.json", "rocksdb"].iter().any(|part| dir.join(part).exists())
 }
 
 /// Shows it as TERM-INDEX.
@@ -113,9 +122,21 @@ fn describe(found: &Inspection, last_log: Option<Option<LogId>>, secret: Option<
     lines.into_iter().map(line).collect()
 }
 
+fn is_recovering(found: &Inspection) -> bool {
+    found.identity.as_ref().is_ok_and(|identity| identity.recovering_from.is_some())
+}
+
+fn explain_rebuild(earlier: &Path) -> String {
+    format!(
+        "The rebuild of this node may be incomplete. Its earlier data is in {}.\n\
+         If the other members are lost, that may be the only copy: keep it, and run `vaultdb check` on it.",
+        escape_text(&earlier.to_string_lossy())
+    )
+}
+
 fn advise(found: &Inspection) -> &'static str {
     match found.remedy() {
-        _ if found.identity.as_ref().is_ok_and(|identity| identity.recovering_from.is_some()) => UNFINISHED,
+        _ if is_recovering(found) => UNFINISHED,
         _ if found.damage().is_none() => "Nothing is damaged.",
         Remedy::Local(Source::State(_), _) => {
             "Start the node. It removes the damaged files, whose content is in its state."

@@ -200,11 +200,11 @@ fn from_file(
     choice: CredentialChoice<'_>,
 ) -> Result<RestoreReport, Failure> {
     let (name, input) = Input::open(file, &plan.data_dir)?;
-    let (input, bytes) = match input {
-        Input::Backup { reader, bytes } => (reader, bytes),
+    let input = match input {
+        Input::Backup(input) => input,
         Input::Etcd(database) => return from_etcd(plan, name, &database, choice),
     };
-    let mut pieces = read_backup(name, input, bytes, "restoring");
+    let mut pieces = read_backup(name, input, "restoring");
     let beginning: Vec<Piece> = pieces.by_ref().take(2).collect::<Result<_, _>>()?;
     let saved = if let [_, Piece::Credentials(saved)] = &beginning[..] { Some(saved) } else { None };
     let chosen = choice.open(saved).map_err(failed_at(name))?;

@@ -194,8 +194,8 @@ async fn replay(
 fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
     let (scratch_dir, mut reading) = (std::env::temp_dir(), Reading::new(bounds)?);
     match Input::open(file, &scratch_dir)? {
-        (name, Input::Backup { reader, bytes }) => {
-            read_backup(name, reader, bytes, "reading").try_for_each(|piece| reading.take_piece(piece?))?;
+        (name, Input::Backup(input)) => {
+            read_backup(name, input, "reading").try_for_each(|piece| reading.take_piece(piece?))?;
         }
         (name, Input::Etcd(database)) => {
             if !database.has_checksum {

@@ -257,6 +257,38 @@ fn a_founder_that_a_cluster_without_a_leader_calls_admits_nobody() {
 }
 
 #[test]
+fn a_node_that_withdraws_ends_its_streams_and_waiting_calls() {
+    let mut cluster = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(3) });
+    found_second_cluster(&mut cluster);
+    cluster.must_put(0, "job/holder", "");
+    let calls = [
+        (cluster.port(0), Request::get("/v1/watch?key=a"), "event: progress"),
+        (cluster.port(0), Request::get("/v1/kv/a?changed_since=1&timeout=60s"), "second cluster"),
+        (cluster.port(0), Request::post("/v1/locks/job?timeout=60s", r#"{"ttl":"1h"}"#), "second cluster"),
+        (
+            cluster.etcd_port(0),
+            Request::post("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#),
+            "second cluster",
+        ),
+        (cluster.etcd_port(0), Request::post("/v3/lock/lock", r#"{"name":"am9i"}"#), "second cluster"),
+    ];
+    let calls = calls.map(|(port, request, expected)| {
+        let mut client = http::Client::new(port);
+        client.send_only(&request).unwrap();
+        (client, expected)
+    });
+    eventually("both requests wait for the lock", LIMIT, || {
+        let state = cluster.ask(0, &Request::get("/v1/locks/job")).json();
+        (state["waiting"] == 2).then_some(()).ok_or(state.to_string())
+    });
+    [1, 2].into_iter().for_each(|node| cluster.restart(node));
+    for (mut client, expected) in calls {
+        let text = client.receive(LIMIT).unwrap().text();
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
 fn a_second_cluster_is_reported_until_its_node_joins_again() {
     if !can_run(&["python3"]) {
         return;

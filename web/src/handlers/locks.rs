@@ -14,6 +14,7 @@ use vaultdb_kv::{Consistency, KeySet, LeaseChoice, LeaseId, Need};
 
 use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::leases::deadline;
+use crate::pipeline::Pipeline;
 use crate::problem::{Code, Problem};
 use crate::request::json::{parse, DurationText};
 use crate::request::key_path::{echo, key_from_path};
@@ -55,10 +56,13 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
     call.caller.depend_on_lock(lock.clone());
     let (id, held_by) = (lease.id(), format!("another key with the prefix {}", echo(&lock.0.lower)));
     let (waiter, caller) = (worker.clone(), call.caller.clone());
+    // A client that has closed its sending side is probably gone, and would block the lock for a whole TTL.
+    let pipeline = Pipeline::of(call.http);
     let give_up = async move {
         tokio::select! {
             () = sleep_until(until.into()) => {}
-            () = waiter.shared.stop.wait() => {}
+            () = waiter.stops_serving() => {}
+            () = pipeline.input_ended() => {}
             () = caller.ended(&waiter.node) => {}
         }
     };
@@ -67,7 +71,8 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
         LockOutcome::Acquired { fence, revision, .. } => {
             Ok(Reply::json_line(format!("{{\"lease\":\"{id}\",\"fence\":{fence}}}")).at(revision))
         }
-        LockOutcome::GaveUp if Instant::now() < until => {
+        LockOutcome::GaveUp if Instant::now() < until && !Pipeline::of(call.http).has_input_ended() => {
+            worker.check_serves(call.route)?;
             call.caller.recheck(&worker.node).await?;
             Err(Problem::new(Code::Starting, "this node is stopping: wait for the lock on another one"))
         }

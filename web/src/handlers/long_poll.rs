@@ -32,6 +32,7 @@ pub(crate) async fn long_poll<'a>(
     // With 0, the client has not seen any state yet.
     if since > 0 {
         let unchanged = wait(worker, &call, since).await?;
+        worker.check_serves(call.route)?;
         call.caller.recheck(&worker.node).await?;
         if let Some(not_modified) = unchanged {
             return Ok(not_modified);
@@ -65,7 +66,7 @@ async fn wait(worker: &Worker, call: &Call<'_>, since: Revision) -> Result<Optio
         // After an error, too, the keys may have changed.
         _ = watch.next() => return Ok(None),
         () = sleep_until(deadline.into()) => {}
-        () = worker.shared.stop.wait() => {}
+        () = worker.stops_serving() => {}
     }
     let media = if call.route == Route::Kv { Media::Raw } else { Media::Json };
     let reply = Reply::new(media, Content::Omitted).of_read(freshness.consistency);

@@ -128,7 +128,7 @@ enum Message {
 
 impl Sender {
     fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> {
-        let stop = self.worker.shared.stop.clone();
+        let worker = Rc::clone(&self.worker);
         let first = Message::Small([GREETING.as_bytes(), &self.progress()].concat().into());
         let rest = stream::unfold(Some(self), |sender| async {
             let mut sender = sender?;
@@ -137,7 +137,8 @@ impl Sender {
             let goes_on = !matches!(message, Message::Last(_));
             Some((message, goes_on.then_some(sender)))
         });
-        let messages = stream::once(ready(first)).chain(rest).take_until(async move { stop.wait().await });
+        let messages =
+            stream::once(ready(first)).chain(rest).take_until(async move { worker.stops_serving().await });
         messages.flat_map(|message| match message {
             Message::Small(bytes) | Message::Last(bytes) => stream::once(ready(Ok(bytes))).left_stream(),
             Message::Large(mut body) => {

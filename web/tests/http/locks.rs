@@ -217,3 +217,16 @@ fn mistakes_leave_no_key_and_no_lease() {
     server.delete(LOCK).problem(400, "invalid_parameter");
     until("nothing is left", || server.fake.keys() + lease_count(&server) == 0);
 }
+
+#[test]
+fn a_client_that_has_closed_its_sending_side_gets_a_free_lock_but_does_not_wait() {
+    let server = TestServer::start();
+    let mut first = server.conn();
+    first.send("POST", LOCK, "", Some(TTL));
+    first.close_sending();
+    first.read(false).ok();
+    let mut waiter = enqueue(&server, server.conn(), TTL);
+    waiter.close_sending();
+    waiter.read(false).problem(409, "locked");
+    assert_eq!(waiting(&server), 0);
+}

@@ -130,6 +130,8 @@ impl Contender {
             };
             self.queue_state.set(QueueState::Queued(Claim { is_unused: true, ..claim }));
             tokio::select! {
+                // A client that has left must not get the lock, even if it has become free at the same time.
+                biased;
                 () = &mut give_up => return Ok(LockOutcome::GaveUp),
                 deleted = self.deleted(before, read.revision) => deleted?,
                 deleted = self.deleted(self.key.clone(), read.revision) => deleted?,

@@ -212,6 +212,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /etc/vaultdb, readOnly: true}
+            {{- if not (regexMatch `"mountPath":"/tmp/?"` (toJson .Values.extraVolumeMounts)) }}
+            - {name: vaultdb-tmp, mountPath: /tmp}
+            {{- end }}
             {{- if .Values.clientCertificates.caSecret }}
             - {name: client-ca, mountPath: /etc/vaultdb-clients, readOnly: true}
             {{- end }}
@@ -224,6 +227,9 @@ spec:
       volumes:
         - name: secret
           secret: {secretName: {{ .Values.existingSecret | default $name | quote }}, defaultMode: 0440}
+        # Commands such as `vaultdb undo` need temporary files, and the root is read-only.
+        - name: vaultdb-tmp
+          emptyDir: {}
         {{- with .Values.clientCertificates.caSecret }}
         # The Secret may also have the CA's key, which stays out of the pod.
         - name: client-ca

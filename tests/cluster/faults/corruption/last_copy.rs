@@ -8,7 +8,7 @@ use super::damage::{contents, flip_one, shorten_log};
 use super::rebuild::{check, plan, supervise, wait_repaired, REBUILT_LIMIT, UNFIT};
 use super::repair::{filled, filled_by, lose, write_until_purged};
 use crate::support::commands::{client, fails, succeeds};
-use crate::support::{eventually, vaultdb, Cluster, Plan};
+use crate::support::{eventually, vaultdb, Cluster, Plan, Request};
 
 #[test]
 fn a_node_that_cannot_run_gives_its_state_to_the_others() {
@@ -137,18 +137,14 @@ fn a_rebuilt_replica_does_not_vote_and_a_removed_one_does_not_return() {
             let (found, applied) = (roles(cluster)?, cluster.nodes[1].status()?.number("/raft/applied"));
             let is_done =
                 found.len() == 2 && found[1].0 >= id && applied == cluster.status(0).number("/raft/applied");
-            is_done.then(|| found.clone()).ok_or(format!("{found:?}"))
+            let is_ready = cluster.send(1, &Request::get("/readyz")).is_ok_and(|answer| answer.status == 200);
+            (is_done && is_ready).then(|| found.clone()).ok_or(format!("{found:?}"))
         })
     };
     cluster.start_node(0, None);
     cluster.nodes[1].flags.push("--learner".into());
     cluster.start_node(1, Some(&cluster.join_flag(0)));
     wait_for_replica(&cluster, 2);
-    // The file is written in the background. Without it, a node with a damaged log knows nobody to rebuild from.
-    eventually("the replica has saved the members", REBUILT_LIMIT, || {
-        let saved = fs::read_to_string(cluster.nodes[1].data.join("members.json")).unwrap_or_default();
-        saved.contains("node0").then_some(()).ok_or(saved)
-    });
     cluster.nodes[1].flags.pop();
     cluster.kill9(1);
     shorten_log(&cluster.nodes[1].data);
