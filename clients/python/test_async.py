@@ -78,12 +78,26 @@ class InLoop(unittest.IsolatedAsyncioTestCase):
         async def cancel_at_the_response(endpoint, request, *rest):
             answer = await send(endpoint, request, *rest)
             if request.until:
-                raise asyncio.CancelledError
+                waiter.cancel()
+                await asyncio.sleep(0.05)
             return answer
 
         with mock.patch.object(db._nodes.transport, "send", cancel_at_the_response), self.assertRaises(asyncio.CancelledError):
-            await db.lock("on its way", ttl=600)
-        self.assertIsNone(await db.lock_holder("on its way"))
+            waiter = asyncio.create_task(db.lock("on its way", ttl=600))
+            await waiter
+        self.assertTrue(await db.lock("on its way", wait=30))
+
+    async def test_a_cancellation_at_the_end_of_a_block_does_not_stop_the_release(self):
+        db = async_client(NODE)
+
+        async def hold():
+            async with db.lock("cancelled late", ttl=600):
+                await db.close()
+                asyncio.current_task().cancel()
+
+        with self.assertRaises(asyncio.CancelledError):
+            await asyncio.create_task(hold())
+        self.assertTrue(await db.lock("cancelled late", wait=30))
 
     async def test_no_request_waits_for_the_threads_of_the_program(self):
         done = threading.Event()

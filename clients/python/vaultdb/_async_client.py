@@ -8,7 +8,7 @@ from typing import Any, ParamSpec, TypeVar
 
 from ._calls import Calls
 from ._leases import TTL_SECONDS_DEFAULT, Renewed
-from ._locks import ask_with_lease, wait_for_lock
+from ._locks import wait_unless_cancelled
 from ._runtime import Asyncio, cancel
 from ._types import Event, Lock
 from ._watch import Changes
@@ -132,7 +132,7 @@ class AsyncClient(Calls):
     async def lock(self, name: str | bytes, ttl: int | None = None, *, holder: str = "", wait: float | None = None) -> AsyncHeldLock:
         """Waits for a lock, also through an outage. After `wait` seconds it raises `NotApplied` with the code "locked"."""
         seconds = TTL_SECONDS_DEFAULT if ttl is None else ttl
-        lock = AsyncHeldLock(*await wait_for_lock(self._nodes, ask_with_lease, name, seconds, holder, wait))
+        lock = AsyncHeldLock(*await wait_unless_cancelled(self._nodes, name, seconds, holder, wait))
         lock._bind(self._nodes, asyncio.Event, lock.lease, seconds, name)
         return lock
 

@@ -133,7 +133,8 @@ class Calls(BaseClient):
 
     async def grant_lease(self, ttl: int) -> str:
         """Returns the id of a lease that ends after `ttl` seconds without a `keep_alive`."""
-        return await _leases.grant(self._nodes, ttl)
+        answer = await self._nodes.request(Request("POST", "/v1/leases", write_headers(), json.dumps({"ttl": f"{ttl}s"}).encode()))
+        return str(answer.json()["lease"])
 
     async def keep_alive(self, lease: str) -> bool:
         """Renews a lease once; its TTL counts from the start of this call. False if it has ended."""

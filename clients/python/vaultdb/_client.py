@@ -9,7 +9,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from ._calls import BaseClient, Calls
 from ._leases import TTL_SECONDS_DEFAULT, Renewed
-from ._locks import ask_with_ttl, try_lock, wait_for_lock
+from ._locks import try_lock, wait_for_lock
 from ._pages import Pages
 from ._runtime import Blocking, run_blocking
 from ._types import Event, Lock
@@ -154,7 +154,7 @@ class Client(BaseClient):
         if ttl is not None and wait is None:
             acquired = run_blocking(try_lock(self._nodes, name, seconds, holder))
         else:
-            acquired = run_blocking(wait_for_lock(self._nodes, ask_with_ttl, name, seconds, holder, wait))
+            acquired = run_blocking(wait_for_lock(self._nodes, name, seconds, holder, wait))
         if acquired is None:
             warnings.warn("the lock is taken, so lock() returns None: give `wait` to get an error", DeprecationWarning, stacklevel=2)
             return None

@@ -90,6 +90,11 @@ class Connection:
             return isinstance(error, BlockingIOError)
         return False
 
+    def stop_sending(self) -> None:
+        """The server sees that the client leaves, and its response can still be read."""
+        with contextlib.suppress(OSError):
+            self._link.shutdown(socket.SHUT_WR)
+
     def interrupt(self) -> None:
         """Ends a read in another thread."""
         with contextlib.suppress(OSError):

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import json
 import math
 import threading
 import time
@@ -10,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Generic, TypeVar
 from urllib.parse import quote
 
-from ._encoding import key_path, to_bytes, write_headers
+from ._encoding import key_path, to_bytes
 from ._nodes import BACKOFF_SECONDS, Nodes
 from ._transport import Request
 from ._types import Error, LeaseLost
@@ -19,13 +18,8 @@ AnyEvent = TypeVar("AnyEvent", bound=threading.Event | asyncio.Event)
 
 TTL_SECONDS_DEFAULT = 30
 # These are shares of a TTL. The rest is for the holder to stop its work before another one can begin.
-RENEW_AT = 0.2
+_RENEW_AT = 0.2
 _LOST_AT = 0.8
-
-
-async def grant(nodes: Nodes, ttl: int) -> str:
-    answer = await nodes.request(Request("POST", "/v1/leases", write_headers(), json.dumps({"ttl": f"{ttl}s"}).encode()))
-    return str(answer.json()["lease"])
 
 
 async def keep_alive(nodes: Nodes, lease: str) -> bool:
@@ -34,6 +28,12 @@ async def keep_alive(nodes: Nodes, lease: str) -> bool:
 
 async def revoke(nodes: Nodes, lease: str) -> None:
     await nodes.request_unless("lease_not_found", Request("DELETE", f"/v1/leases/{quote(lease, safe='')}"))
+
+
+async def give_back(nodes: Nodes, lease: str) -> None:
+    # Without renewals, the lease expires anyway.
+    with contextlib.suppress(Error):
+        await revoke(nodes, lease)
 
 
 class Renewed(Generic[AnyEvent]):
@@ -70,9 +70,7 @@ class Renewed(Generic[AnyEvent]):
                 self.check()
         finally:
             self._ended.set()
-            # Without renewals it expires anyway.
-            with contextlib.suppress(Error):
-                await revoke(self._nodes, self._id)
+            await self._nodes.runtime.finish(give_back(self._nodes, self._id))
 
     async def _begin(self) -> None:
         # The end of a block revokes the lease, so a later, a nested or a concurrent block would run without it.
@@ -112,11 +110,11 @@ class Renewed(Generic[AnyEvent]):
     async def _repeat(self, step: Callable[[Nodes], Awaitable[None]]) -> None:
         # A node that hangs must not use up the TTL.
         nodes = self._nodes.within(self._ttl * _LOST_AT / 2)
-        pause, allowed = self._ttl * RENEW_AT, time.monotonic()
+        pause, allowed = self._ttl * _RENEW_AT, time.monotonic()
         while not await self._nodes.runtime.wait(self._ended, pause) and not self.lost.is_set():
             try:
                 await step(nodes)
-                pause, allowed = self._ttl * RENEW_AT, time.monotonic()
+                pause, allowed = self._ttl * _RENEW_AT, time.monotonic()
             except Error as error:
                 # A holder who may no longer read its key would not notice that it is deleted. Its rights may be in the middle of a change.
                 if error.code == "forbidden" and time.monotonic() >= allowed + self._ttl * _LOST_AT:

@@ -5,60 +5,51 @@ import contextlib
 import json
 import math
 import time
-from collections.abc import Awaitable, Callable
 from urllib.parse import quote
 
-from ._leases import RENEW_AT, grant, keep_alive, revoke
+from ._leases import give_back
 from ._nodes import BACKOFF_SECONDS, Nodes
-from ._transport import Answer, Request
+from ._transport import Answer, Request, Withdrawal, Withdrawn
 from ._types import Error, Lock, NotApplied
 
 # A request for a lock is repeated after these errors. None means that no node has answered.
-_WAITED_OUT = (
-    None, "locked", "lease_not_found", "no_leader", "outcome_unknown", "overloaded", "rate_limited", "starting", "tiebreaker",
-    "wrong_cluster",
-)
-# A cancelled call tries to revoke its lease for this long.
-_REVOKE_SECONDS_MAX = 3
+_WAITED_OUT = (None, "locked", "no_leader", "outcome_unknown", "overloaded", "rate_limited", "starting", "tiebreaker", "wrong_cluster")
+# A cancelled call waits this long for its node to confirm. The rest happens in the background.
+_WITHDRAWAL_SECONDS_MAX = 1
 
 
 async def try_lock(nodes: Nodes, name: str | bytes, ttl: int, holder: str) -> Lock | None:
     """Waits for as long as one attempt of any request may take."""
-    answer = await nodes.request_unless("locked", _with_body(_request(name), ttl=f"{ttl}s", holder=holder))
+    answer = await nodes.request_unless("locked", _request(name, ttl, holder))
     return None if answer is None else _to_lock(answer)
 
 
-async def ask_with_ttl(nodes: Nodes, request: Request, ttl: int, holder: str) -> Answer:
-    """The node grants the lease, and renews it during the wait."""
-    return await nodes.request(_with_body(request, ttl=f"{ttl}s", holder=holder))
-
-
-async def ask_with_lease(nodes: Nodes, request: Request, ttl: int, holder: str) -> Answer:
-    """A task can be cancelled while the lock is on its way to it. Only with a lease of its own can it then give the lock back."""
-    lease = await grant(nodes, ttl)
-    renewals = asyncio.create_task(_keep_renewing(nodes.ahead_of_others(), lease, ttl))
+async def wait_unless_cancelled(nodes: Nodes, name: str | bytes, ttl: int, holder: str, wait: float | None) -> Lock:
+    """Like `wait_for_lock`, but gives back a lock that is on its way when the caller's task is cancelled."""
+    withdrawal = Withdrawal()
+    waiting = asyncio.create_task(wait_for_lock(nodes, name, ttl, holder, wait, withdrawal))
     try:
-        return await nodes.request(_with_body(request, lease=lease, holder=holder))
-    except (Error, asyncio.CancelledError):
-        with contextlib.suppress(Error):
-            await revoke(nodes.ahead_of_others().within(_REVOKE_SECONDS_MAX), lease)
+        await asyncio.wait([waiting])
+    except asyncio.CancelledError:
+        withdrawal.begin()
+        settled = asyncio.Event()
+        nodes.runtime.spawn(_settle(nodes, waiting, settled))
+        await nodes.runtime.wait(settled, _WITHDRAWAL_SECONDS_MAX)
         raise
-    finally:
-        renewals.cancel()
+    return waiting.result()
 
 
-async def _keep_renewing(nodes: Nodes, lease: str, ttl: int) -> None:
-    while True:
-        await asyncio.sleep(ttl * RENEW_AT)
-        # If the lease ends, the node refuses the request for the lock.
-        with contextlib.suppress(Error):
-            await keep_alive(nodes, lease)
+async def _settle(nodes: Nodes, waiting: "asyncio.Task[Lock]", settled: asyncio.Event) -> None:
+    with contextlib.suppress(Error, Withdrawn, asyncio.CancelledError):
+        lock = await waiting
+        await give_back(nodes.ahead_of_others(), lock.lease)
+    settled.set()
 
 
 async def wait_for_lock(
-    nodes: Nodes, ask: Callable[[Nodes, Request, int, str], Awaitable[Answer]], name: str | bytes, ttl: int, holder: str, wait: float | None
+    nodes: Nodes, name: str | bytes, ttl: int, holder: str, wait: float | None, withdrawal: Withdrawal | None = None
 ) -> Lock:
-    request = _request(name)._replace(until=time.monotonic() + (math.inf if wait is None else wait))
+    request = _request(name, ttl, holder)._replace(until=time.monotonic() + (math.inf if wait is None else wait), withdrawal=withdrawal)
     needs_token = False
     while True:
         try:
@@ -66,8 +57,10 @@ async def wait_for_lock(
                 # The wait has used up the time for a new token. This request has its own, and fails if none comes.
                 await nodes.request(Request("GET", request.path))
                 needs_token = False
-            return _to_lock(await ask(nodes, request, ttl, holder))
+            return _to_lock(await nodes.request(request))
         except Error as error:
+            if withdrawal and withdrawal.has_begun:
+                raise
             needs_token = error.code == "unauthenticated" and not needs_token
             if time.monotonic() >= request.until or not (needs_token or error.code in _WAITED_OUT):
                 raise (NotApplied(str(error), "locked") if error.code == "locked" else error) from None
@@ -76,12 +69,8 @@ async def wait_for_lock(
             await nodes.runtime.sleep(BACKOFF_SECONDS)
 
 
-def _request(name: str | bytes) -> Request:
-    return Request("POST", "/v1/locks/" + quote(name, safe=""))
-
-
-def _with_body(request: Request, **fields: str) -> Request:
-    return request._replace(body=json.dumps(fields).encode())
+def _request(name: str | bytes, ttl: int, holder: str) -> Request:
+    return Request("POST", "/v1/locks/" + quote(name, safe=""), body=json.dumps({"ttl": f"{ttl}s", "holder": holder}).encode())
 
 
 def _to_lock(answer: Answer) -> Lock:

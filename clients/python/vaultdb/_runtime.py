@@ -39,7 +39,10 @@ class Runtime(Protocol):
     async def take_turn(self, seconds: float) -> Callable[[], None]:
         """Waits until another request may begin. Returns the function that ends the turn."""
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None: ...
+    def spawn(self, work: Coroutine[Any, Any, None]) -> object: ...
+
+    async def finish(self, work: Coroutine[Any, Any, None]) -> None:
+        """Waits for work that goes on even if the caller is cancelled."""
 
 
 def run_blocking(work: Coroutine[Any, Any, T]) -> T:
@@ -74,6 +77,9 @@ class Blocking:
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         threading.Thread(target=run_blocking, args=(work,), daemon=True).start()
+
+    async def finish(self, work: Coroutine[Any, Any, None]) -> None:
+        await work
 
 
 class Asyncio:
@@ -121,10 +127,14 @@ class Asyncio:
         await turns.take(seconds)
         return turns.end
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def finish(self, work: Coroutine[Any, Any, None]) -> None:
+        await asyncio.shield(self.spawn(work))
 
 
 class _Turns:

@@ -17,6 +17,24 @@ _GRACE_SECONDS = 1
 _LOCK_WAIT_SECONDS_MAX = 60
 
 
+class Withdrawn(Exception):
+    """A request was not sent, because its caller has withdrawn it."""
+
+
+class Withdrawal:
+    """Ends a request that waits on a node, without losing a response that is on its way."""
+
+    def __init__(self) -> None:
+        self.has_begun = False
+        # That of the attempt in progress.
+        self.connection: Connection | None = None
+
+    def begin(self) -> None:
+        self.has_begun = True
+        if self.connection:
+            self.connection.stop_sending()
+
+
 class Request(NamedTuple):
     method: str
     path: str
@@ -26,6 +44,7 @@ class Request(NamedTuple):
     until: float = 0
     # The caller reads the body of a success itself.
     is_stream: bool = False
+    withdrawal: Withdrawal | None = None
 
 
 class Answer(NamedTuple):
@@ -91,7 +110,11 @@ class Transport:
         connection.seconds = wait + seconds + _GRACE_SECONDS
         # Some proxies choose their backend by the exact text, in which clients leave the default port out.
         host = endpoint.removesuffix(":443" if self._tls else ":80")
+        withdrawal = request.withdrawal or Withdrawal()
         try:
+            if withdrawal.has_begun:
+                raise Withdrawn
+            withdrawal.connection = connection
             status, received = await connection.request(request.method, path, {"Host": host, **headers, **request.headers}, request.body)
             if request.is_stream and status == 200:
                 return Answer(endpoint, status, received, b"", connection)
@@ -106,7 +129,12 @@ class Transport:
             # After an interrupt or a cancellation, the next request would get the response to this one.
             connection.close()
             raise
-        pool.give_back(connection)
+        finally:
+            withdrawal.connection = None
+        if withdrawal.has_begun:
+            connection.close()
+        else:
+            pool.give_back(connection)
         return Answer(endpoint, status, received, body)
 
     def close(self) -> None:
