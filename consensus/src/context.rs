@@ -13,8 +13,8 @@ use vaultdb_kv::{DiskBudget, NodeId};
 use vaultdb_storage::StateMachine;
 
 use crate::api::{Alarms, Leader, Leadership};
-use crate::campaign_backoff::CampaignBackoff;
 use crate::identity::Member;
+use crate::network_fault::NetworkFault;
 use crate::options::{NodeMode, Timing};
 use crate::raft::log_progress::LogProgress;
 use crate::raft::pacing::Pacing;
@@ -49,7 +49,9 @@ pub struct Context {
     pub chosen: Mutex<Option<(u64, Vec<SiteClaim>)>>,
     /// `members.json` has a membership with this node, or cannot be written.
     pub has_saved_members: AtomicBool,
-    pub campaign_backoff: CampaignBackoff,
+    /// This node is about to stop.
+    pub is_leaving: AtomicBool,
+    pub network_fault: NetworkFault,
     /// For how long this node has looked for a leader with a majority; zero while it has one.
     pub leaderless: watch::Sender<Duration>,
     /// Why consensus stopped for good.

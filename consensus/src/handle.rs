@@ -16,16 +16,16 @@ use crate::api::{
     Alarms, ClusterStatus, Committed, IntegrityStatus, JoinReply, JoinRequest, Leadership, MemberOrder,
     MemberReply, ProposeError,
 };
-use crate::leadership::transfer::{move_leader, try_transfer_leadership};
+use crate::leadership::transfer::{leave, move_leader};
 use crate::log_entry::SharedCommand;
 use crate::member_reports::{self, ReportRequest};
 use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::reachability::awaits_calls;
-use crate::membership::standing::SplitBrainStatus;
 use crate::peer_status::exchange::health_of;
 use crate::raft_service::Running;
 use crate::repair::corruption_watch::mark_corruption;
+use crate::split_brain::status::SplitBrainStatus;
 use crate::start::{self, ConsensusConfig, RaftThread};
 use crate::status::cluster_status;
 use crate::stores::StartError;
@@ -304,7 +304,7 @@ impl Consensus {
     /// Transfers leadership, stops openraft and flushes the store. Idempotent.
     pub async fn shutdown(&self) {
         let context = &self.running.context;
-        try_transfer_leadership(context, Instant::now() + Duration::from_millis(TRANSFER_MS_MAX)).await;
+        leave(context, Instant::now() + Duration::from_millis(TRANSFER_MS_MAX)).await;
         if let Err(e) = context.raft.shutdown().await {
             log::warn!("cannot stop consensus: {e}");
         }

@@ -5,15 +5,14 @@
 //! if no log can contain the command.
 //!
 //! Each module uses only those before it in this order: `tasks`, `site`, `zones`, `api`, `foreign_data`, `cluster_id`, `identity`,
-//! `other_clusters`, `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `campaign_backoff`, `context`,
-//! `peer_status`, `write`, `read_index`, `lease`,
+//! `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `network_fault`, `context`,
+//! `peer_status`, `split_brain`, `write`, `read_index`, `lease`,
 //! `leader_call`, `leadership`, `membership`, `repair`, `hint_files`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
 //! `start`, `handle`, `bootstrap`.
 
 pub mod api;
 pub mod bootstrap;
 pub mod bulk_pace;
-mod campaign_backoff;
 pub mod cluster_id;
 mod context;
 mod foreign_data;
@@ -32,9 +31,9 @@ mod log_place;
 mod member_reports;
 mod membership;
 mod migration;
+mod network_fault;
 pub mod offline;
 mod options;
-mod other_clusters;
 mod peer_status;
 mod raft;
 mod raft_service;
@@ -42,6 +41,7 @@ mod read_index;
 mod repair;
 mod site;
 mod snapshot;
+mod split_brain;
 mod start;
 mod status;
 mod stores;
@@ -59,11 +59,11 @@ pub use library_logs::forward_library_logs;
 pub use log_entry::LogPayload;
 pub use log_place::wal_dir;
 pub use member_reports::ReportRequest;
-pub use membership::standing::SplitBrainStatus;
 pub use options::{Autopilot, HistoryOptions, NodeMode, NodeOptions, RaftOptions, ScrubOptions, Timing};
 pub use site::Site;
+pub use split_brain::foreign_calls::ForeignCaller;
+pub use split_brain::status::SplitBrainStatus;
 pub use start::ConsensusConfig;
 pub use stores::{create_log, StartError, Stores};
-pub use transport::foreign_calls::ForeignCaller;
 pub use transport::peer_table::OtherCluster;
 pub use zones::ZoneStatus;

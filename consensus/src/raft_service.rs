@@ -35,9 +35,8 @@ use crate::membership::join::join;
 use crate::membership::newcomers;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
-use crate::membership::standing::StandingWatch;
 use crate::membership::version_rise::check_certificates;
-use crate::peer_status::{exchange, legacy};
+use crate::peer_status::exchange;
 use crate::raft::state_machine::raft_snapshot;
 use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftVote, TypeConfig};
 use crate::read_index::barrier::ReadBarrier;
@@ -50,6 +49,7 @@ use crate::snapshot::fetch::Offers;
 use crate::snapshot::receive::{Received, SnapshotSink};
 use crate::snapshot::room::with_margin;
 use crate::snapshot::transfers::Transfers;
+use crate::split_brain::watch::StandingWatch;
 use crate::tasks::spawn_blocking;
 use crate::transport::hello::{FormAnswer, FormCall, Hello};
 use crate::transport::message::{
@@ -249,9 +249,11 @@ impl Running {
                 let answers = self.lease_keeper.answer(&questions).await;
                 answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
-            Request::CanLead(offer) => verdict(can_lead(&self.context, offer).await),
+            Request::CanLead(offer) => verdict(can_lead(&self.context, &self.proposer.backlog, offer).await),
             Request::CallBack => verdict(call_back(&self.context, caller.node).await),
-            Request::CanReplace => verdict(can_replace(&self.context, caller.node).await),
+            Request::CanReplace => {
+                verdict(can_replace(&self.context, &self.proposer.backlog, caller.node).await)
+            }
             Request::HoldLeadership { term } => {
                 hold(&self.context, term);
                 Response::Done
@@ -261,7 +263,7 @@ impl Running {
             | Request::ExchangeSites(_)
             | Request::GetAbility
             | Request::GetAlarms
-            | Request::GetIp(_) => legacy::respond(&self.context, caller.node, request),
+            | Request::GetIp(_) => Response::Refused("this request is obsolete".into()),
             Request::GetReport(query) => self.report_requests.answer(query).await,
             Request::CheckCertificates => check_certificates(&self.context).await,
             Request::Ping | Request::Probe(_) => Response::Done,

@@ -36,7 +36,6 @@ use crate::membership::address_update::AddressUpdate;
 use crate::membership::autopilot;
 use crate::membership::reachability::ping_peers;
 use crate::membership::registration::MembershipChanges;
-use crate::membership::standing::StandingWatch;
 use crate::membership::version_rise::raise_version;
 use crate::options::{NodeOptions, RaftOptions};
 use crate::peer_status::exchange::spread_gossip;
@@ -58,6 +57,7 @@ use crate::snapshot::fetch::Offers;
 use crate::snapshot::receive::SnapshotSink;
 use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
+use crate::split_brain::watch::StandingWatch;
 use crate::stores::{StartError, Stores};
 use crate::tasks::spawn;
 use crate::transport::connection_pool::ConnectionPool;
@@ -316,7 +316,8 @@ async fn start_raft(
         leadership: watch::channel(Arc::new(leadership::current(&raft, me.id))).0,
         roles_changed: watch::Sender::default(),
         last_transfer: Mutex::default(),
-        campaign_backoff: Default::default(),
+        is_leaving: false.into(),
+        network_fault: Default::default(),
         chosen: Mutex::default(),
         has_saved_members: config.node.data_dir.is_none().into(),
         leaderless: watch::Sender::default(),

@@ -48,7 +48,7 @@ pub fn cluster_status(
         leadership,
         leads_alone,
         is_cut_off: *context.leaderless.borrow() > context.timing.election_timeout_max(),
-        network_fault: context.campaign_backoff.describe(tokio::time::Instant::now()),
+        network_fault: context.network_fault.describe(tokio::time::Instant::now()),
         members,
         last_log,
         committed,

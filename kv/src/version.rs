@@ -16,7 +16,7 @@ use crate::failpoint;
 const OLDEST: u32 = 1;
 const NEWEST: u32 = 6;
 /// Every peer must support this version. So its messages may be sent at any cluster version, even to nodes with older data.
-pub const PEER_MIN: u32 = 5;
+pub const PEER_MIN: u32 = 6;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
@@ -70,8 +70,6 @@ pub const COUNTERS: u32 = 5;
 pub const PART_IDS: u32 = 6;
 /// The first version in which the objects of an archive are compressed.
 pub const COMPRESSED_ARCHIVE: u32 = 6;
-/// The first version in which members exchange their status in one request.
-pub const PEER_STATUS: u32 = 6;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;
@@ -98,7 +96,7 @@ impl Versions {
         if self.newest >= PEER_MIN {
             return Ok(());
         }
-        Err("releases before 0.6.0 cannot share a cluster with releases after it: upgrade all nodes to 0.6.0 first, \
+        Err("releases before 0.7.0 cannot share a cluster with releases after it: upgrade all nodes to 0.7.0 first, \
              or stop all nodes and upgrade them together".into())
     }
 
@@ -129,7 +127,7 @@ mod tests {
         let common = |releases: &[u32]| Versions::common(releases.iter().map(|oldest| release(*oldest)));
         assert_eq!((common(&[5]), common(&[5, 6]), common(&[6, 5, 6])), (Some(6), Some(6), Some(6)));
         assert_eq!((common(&[5, 7]), common(&[5, 6, 7]), common(&[])), (None, None, None));
-        assert_eq!((common(&[3, 4]), common(&[4, 5])), (None, Some(PEER_MIN)));
+        assert_eq!((common(&[4, 5]), common(&[5, 6])), (None, Some(PEER_MIN)));
         let supported: Vec<u32> = (0..5).filter(|version| release(2).support(*version)).collect();
         assert_eq!(supported, [UNSET, 2, 3]);
     }

@@ -34,7 +34,7 @@ impl ClusterGuard {
     pub(crate) fn check(&self) -> Result<(), Problem> {
         let Some(meant) = &self.meant else { return Ok(()) };
         match &self.standing {
-            Some(standing) if standing.is_second => Err(Problem::new(Code::WrongCluster, SECOND_CLUSTER)),
+            Some(standing) if standing.is_second() => Err(Problem::new(Code::WrongCluster, SECOND_CLUSTER)),
             _ if meant == ANY => Ok(()),
             Some(standing) if *meant == standing.cluster_id => Ok(()),
             Some(_) => Err(Problem::new(
@@ -47,7 +47,7 @@ impl ClusterGuard {
 
     /// A second cluster does not name itself, so that no client takes it for its own.
     pub(crate) fn name_cluster(&self, headers: &mut HeaderMap) {
-        let Some(standing) = self.standing.as_ref().filter(|standing| !standing.is_second) else { return };
+        let Some(standing) = self.standing.as_ref().filter(|standing| !standing.is_second()) else { return };
         for (name, id) in
             [(VAULT_CLUSTER, Some(&standing.cluster_id)), (VAULT_REPLACES, standing.replaces.as_ref())]
         {

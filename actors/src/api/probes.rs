@@ -70,7 +70,7 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
 /// What keeps the node from its cluster, and the ways out. With a cluster secret, it names no node or cluster: probes need no token.
 pub fn start_obstacle(handle: &WorkerHandle) -> Option<String> {
     if let Some(standing) = standing(handle) {
-        return standing.is_second.then(|| format!("{SECOND_CLUSTER}. {}", standing.ways_out()));
+        return standing.is_second().then(|| format!("{SECOND_CLUSTER}. {}", standing.ways_out()));
     }
     let options = &handle.state().options;
     let notice = options.start_notice.borrow().clone()?;
@@ -149,7 +149,7 @@ pub fn standing(handle: &WorkerHandle) -> Option<Arc<SplitBrainStatus>> {
 
 /// Whether the node must serve no keys, because it belongs to another cluster than the one that it has founded.
 pub fn has_withdrawn(handle: &WorkerHandle) -> bool {
-    standing(handle).is_some_and(|standing| standing.has_withdrawn)
+    standing(handle).is_some_and(|standing| standing.has_withdrawn())
 }
 
 /// Resolves once [`has_withdrawn`] is true. A stream or a waiting call for keys, leases or locks must end then.

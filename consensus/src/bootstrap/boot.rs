@@ -7,10 +7,11 @@ use vaultdb_storage::{Damage, DamageKind};
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::facts::Entry;
 use crate::bootstrap::find_peers::{find_peers, warn_of_missing_peers, STATUS_TIMEOUT};
-use crate::bootstrap::give_way::watch_callers;
+use crate::bootstrap::give_way::CallerInquiry;
 use crate::bootstrap::heal::{heal, Healed, Need};
 use crate::bootstrap::obtain_identity::{obtain_identity, Origin};
 use crate::bootstrap::options::BootOptions;
+use crate::bootstrap::repair_report::report_during;
 use crate::bootstrap::wait_reason::Notice;
 use crate::log_place::claim_log;
 use crate::repair::journal::Journal;
@@ -45,7 +46,10 @@ pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
         // The port belongs to consensus now, and must close with it.
         options.raft_listeners.clear();
         let link = options.link(None)?;
-        spawn_on(&consensus.running.context.runtime, watch_callers(consensus.running.clone(), options, link));
+        let running = &consensus.running;
+        let inquiry =
+            CallerInquiry { context: running.context.clone(), log: running.log.clone(), options, link };
+        running.standing.inquire_with(Box::new(inquiry));
     }
     Ok(consensus)
 }
@@ -58,7 +62,7 @@ async fn start_healed(options: &BootOptions) -> Result<Consensus, BootError> {
             started => return started,
         };
         options.notice.send_replace(Some(Notice::of_progress("verifying and repairing its data".into())));
-        match heal(options, Damage { kind, reason }).await? {
+        match report_during(options, heal(options, Damage { kind, reason })).await? {
             // If the data verify and still do not open, the cause is a file that RocksDB only needs for writing.
             Healed::FoundNothing => kind = DamageKind::State,
             Healed::Repaired => {}

@@ -12,9 +12,9 @@ use super::options::BootOptions;
 use super::stage;
 use crate::create_log;
 use crate::identity::{self, Identity};
-use crate::other_clusters::OtherClusters;
 use crate::repair::known_members::Members;
 use crate::repair::quarantine::{self, Phase, Rebuild};
+use crate::split_brain::other_clusters::OtherClusters;
 use crate::stores::has_files;
 
 /// Exists while the last start had `--force-new-cluster`.

@@ -30,6 +30,8 @@ pub(super) struct ClusterBootstrap {
     pub callers: Callers,
     /// It is gone once the node changes its directory.
     holder: Weak<Holder>,
+    /// The node is a member that only lacks a state.
+    is_repairing: bool,
     state: Mutex<State>,
 }
 
@@ -42,8 +44,15 @@ struct State {
 }
 
 impl ClusterBootstrap {
-    pub fn new(me: Newcomer, link: Link, holder: Weak<Holder>) -> Arc<Self> {
-        Arc::new(Self { me, link, callers: Callers::default(), holder, state: Mutex::default() })
+    pub fn new(me: Newcomer, link: Link, holder: Weak<Holder>, is_repairing: bool) -> Arc<Self> {
+        Arc::new(Self {
+            me,
+            link,
+            callers: Callers::default(),
+            holder,
+            is_repairing,
+            state: Mutex::default(),
+        })
     }
 
     pub fn set_acceptable(&self, voters: Option<Vec<Newcomer>>) {
@@ -121,8 +130,12 @@ impl ClusterBootstrap {
                     return holder.serve(hello, reader, writer).await;
                 }
                 self.callers.record(hello.addr.as_deref());
-                let reason = "this node belongs to no cluster yet".into();
-                HelloAnswer::Refused(Refusal { reason, ..Refusal::default() })
+                HelloAnswer::Refused(match self.is_repairing {
+                    true => Refusal::during_repair(),
+                    false => {
+                        Refusal { reason: "this node belongs to no cluster yet".into(), ..Refusal::default() }
+                    }
+                })
             }
         };
         timeout(CALL_TIMEOUT, hello::send(&mut writer, &answer)).await?
@@ -152,7 +165,7 @@ mod tests {
     #[test]
     fn only_a_plan_of_the_expected_nodes_is_accepted_and_none_after_one_is_begun() {
         let nodes = [node("a", "1"), node("b", "2"), node("c", "3")];
-        let formation = ClusterBootstrap::new(nodes[1].clone(), Link::Plain, Weak::new());
+        let formation = ClusterBootstrap::new(nodes[1].clone(), Link::Plain, Weak::new(), false);
         let accepts =
             |voters: &[Newcomer]| formation.answer(FormCall::Hold(Plan::new(voters))) == FormAnswer::Held;
         assert!(!accepts(&nodes));

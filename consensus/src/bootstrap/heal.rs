@@ -66,6 +66,7 @@ fn heal_directory(
 ) -> Result<Healed, BootError> {
     let refuse = |reason: &str, why: &str| Err(BootError::Fatal(format!("{reason}; {why}: {MANUAL}")));
     let needs = |reason, kept, has_state| Ok(Healed::Needs(Box::new(Need { reason, kept, has_state })));
+    failpoint::delay("repair-slow");
     // The formats of release 0.1.0 are only converted, not inspected.
     if migration::is_under_way(dir)? {
         return if may_repair {

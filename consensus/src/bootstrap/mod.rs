@@ -24,6 +24,7 @@ mod heal;
 mod holder;
 mod obtain_identity;
 mod options;
+mod repair_report;
 mod stage;
 mod wait_for_leader;
 mod wait_reason;

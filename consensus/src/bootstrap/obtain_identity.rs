@@ -27,8 +27,8 @@ use super::wait_reason::{Notice, WaitReason};
 use crate::identity::{Identity, Newcomer};
 use crate::offline::Survivor;
 use crate::options::NodeMode;
-use crate::other_clusters::OtherClusters;
 use crate::repair::quarantine::{self, Reason, QUARANTINED};
+use crate::split_brain::other_clusters::OtherClusters;
 use crate::tasks::{spawn_blocking, BlockingTask};
 use crate::transport::hello::{FormAnswer, FormCall, JoinRefusal, PeerJoin};
 use crate::transport::link::Link;
@@ -139,7 +139,8 @@ impl<'a> Start<'a> {
             _ => None,
         };
         let held = holder.as_ref().map_or_else(Weak::new, Arc::downgrade);
-        let formation = ClusterBootstrap::new(facts.me.clone(), options.link(None)?, held);
+        let is_repairing = need.as_ref().is_some_and(|need| need.kept.is_some());
+        let formation = ClusterBootstrap::new(facts.me.clone(), options.link(None)?, held, is_repairing);
         let mut listener = options.raft_port()?;
         listener.start().map_err(BootError::of_raft_port)?;
         Ok(Self {

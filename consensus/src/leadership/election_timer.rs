@@ -156,8 +156,8 @@ impl ElectionTimer {
 
     /// A node that has resigned has the longest log, and would win. It campaigns only if the others fail to elect a leader.
     fn abstains(&self) -> bool {
-        let Context { campaign_backoff, leaderless, timing, .. } = &*self.context;
-        campaign_backoff.reason(Instant::now().into()).is_some()
+        let Context { network_fault, leaderless, timing, .. } = &*self.context;
+        network_fault.resignation(Instant::now().into()).is_some()
             && *leaderless.borrow() < timing.election_timeout_max() * ABSTAINED_TIMEOUTS_MAX
     }
 

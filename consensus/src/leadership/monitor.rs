@@ -13,10 +13,12 @@ use openraft::async_runtime::WatchReceiver;
 use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::LogId;
 
+use super::backoff::Backoff;
 use super::decision::{blocking_full_voter, decide, Decision, Facts, Probe, Reason, Transfer};
-use super::preference::Preference;
+use super::fitness::{faults, Fault};
+use super::probation::Probation;
 use super::probes::{self, Outcome};
-use super::transfer::{begin_transfer, is_held, preferred_voters, recent_transfer, voters_in_contact};
+use super::transfer::{begin_transfer, is_held, preferred_voters, recent_transfer};
 use crate::context::Context;
 use crate::raft::type_config::log_id;
 use crate::site::Rank;
@@ -24,14 +26,12 @@ use crate::transport::message::Response;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The voters are asked for their health at every such check.
-const HEALTH_CHECKS: u64 = 4;
-/// The log has stalled after this many election timeouts without progress.
-const LOG_TIMEOUTS_MAX: u32 = 2;
+const HEALTH_CHECKS: u32 = 4;
 /// Applying has stalled after this many checks without progress.
-const APPLY_CHECKS_MAX: u32 = 12;
-/// A full disk counts once a voter has had space at this many checks, which span 2 s. Disks often fill together, but each node
-/// measures its own only about once a second, and its report is one check old.
-const FULL_CHECKS_MAX: u32 = 9;
+const APPLY_CHECKS_MAX: u32 = 4;
+/// How long a voter must be fit while the leader is not. Disks often fill together, but each node measures its own only about once a
+/// second.
+const PROBATION: Duration = Duration::from_secs(2);
 /// Committing has stalled after this many checks without progress.
 const COMMIT_CHECKS_MAX: u32 = 4;
 /// The same once a probe has found no fault. The link may be full, and then each probe pushes heartbeats off it.
@@ -39,25 +39,31 @@ const COMMIT_CHECKS_AFTER_PASS_MAX: u32 = 16;
 
 /// Runs for as long as consensus does. `priority_delay` is how long a voter of higher rank must have been fit to lead.
 pub async fn monitor_leadership(context: Arc<Context>, priority_delay: Duration) {
-    let mut preference =
-        Preference::new(context.own_rank(), priority_delay, context.timing.election_timeout_max());
+    let mut backoff = Backoff::new(context.own_rank(), priority_delay, context.timing.election_timeout_max());
     let mut changes = context.leadership.subscribe();
     let mut last_leader = None;
+    let mut has_resigned = false;
     loop {
         let leadership = changes.borrow_and_update().clone();
         if let Some(leader) = &leadership.leader {
             if let Some(previous) = last_leader.replace(leader.id) {
-                preference.note_move(context.rank(previous), context.rank(leader.id), Instant::now());
+                backoff.note_move(
+                    context.rank(previous),
+                    context.rank(leader.id),
+                    std::mem::take(&mut has_resigned),
+                    Instant::now(),
+                );
             }
         }
         let mut monitor = Monitor { term: leadership.term, ..Monitor::default() };
         tokio::select! {
             biased;
             _ = changes.changed() => {}
-            () = monitor.run(&context, &mut preference), if leadership.is_local => {}
+            () = monitor.run(&context, &backoff), if leadership.is_local => {}
         }
         // If the preferred voter is not elected, that counts as if it had led and failed.
         last_leader = monitor.preferred_successor.or(last_leader);
+        has_resigned |= monitor.has_resigned;
         context.disk_budget.set_full_voter(None);
     }
 }
@@ -76,49 +82,50 @@ struct Sample {
 #[derive(Default)]
 struct Monitor {
     term: u64,
-    checks: u64,
+    checks: u32,
     previous: Sample,
     current: Sample,
     checks_without_commit: u32,
     checks_without_apply: u32,
-    /// Checks in a row at which this disk was full, and that of a voter was not.
-    checks_without_space: u32,
-    /// The commit index at the first check without progress in applying.
-    apply_awaits: u64,
+    probation: Probation,
     have_large_messages_passed: bool,
-    /// The last objection of each preferred voter, so that it is logged once.
+    /// The last objection of each voter, so that it is logged once.
     objections: BTreeMap<NodeId, String>,
     preferred_successor: Option<NodeId>,
+    has_resigned: bool,
 }
 
 impl Monitor {
-    async fn run(&mut self, context: &Context, preference: &mut Preference) {
+    async fn run(&mut self, context: &Context, backoff: &Backoff) {
         let mut running = BTreeSet::new();
         let mut outcomes = FuturesUnordered::new();
         let mut check = std::pin::pin!(context.tick(CHECK_INTERVAL));
         loop {
-            let (is_check, finding) = tokio::select! {
+            let outcome = tokio::select! {
                 biased;
                 Some((probe, outcome)) = outcomes.next() => {
                     running.remove(&probe);
-                    (false, self.conclude(context, preference, outcome))
+                    Some(outcome)
                 }
                 () = &mut check => {
                     check.set(context.tick(CHECK_INTERVAL));
                     self.sample(context);
-                    (true, None)
+                    None
                 }
             };
-            let facts = self.facts(context, finding);
-            if !facts.is_outranked {
-                preference.forget_voters();
-            }
+            let is_check = outcome.is_none();
+            // A reason may have ended while a probe ran.
+            let reasons = self.reasons(context);
+            self.probation.note_reasons(&reasons, self.age());
+            let finding = outcome.and_then(|outcome| self.conclude(context, backoff, outcome));
+            let facts = self.facts(context, backoff, &reasons, finding);
             match decide(&facts) {
                 Decision::Transfer(transfer) => self.step_down(context, transfer).await,
                 // Only a check starts probes. Otherwise the end of each would start the next at once.
                 Decision::Probe(due) if is_check => {
                     for probe in due.into_iter().filter(|probe| running.insert(*probe)) {
-                        outcomes.push(self.start(context, probe).map(move |outcome| (probe, outcome)));
+                        outcomes
+                            .push(self.start(context, probe, &reasons).map(move |outcome| (probe, outcome)));
                     }
                 }
                 Decision::Probe(_) | Decision::Stay => {}
@@ -145,27 +152,34 @@ impl Monitor {
         let awaits_apply = now.committed.index > now.applied && now.applied == before.applied;
         self.checks_without_commit = count(self.checks_without_commit, awaits_commit);
         self.checks_without_apply = count(self.checks_without_apply, awaits_apply);
-        if self.checks_without_apply == 1 {
-            self.apply_awaits = now.committed.index;
-        }
-        let has_space = |id: &NodeId| context.peers.health(*id).is_some_and(|health| !health.alarms.is_full);
-        let lacks_space = context.health().alarms.is_full && now.calls.keys().any(has_space);
-        self.checks_without_space = count(self.checks_without_space, lacks_space);
     }
 
-    fn facts(&self, context: &Context, finding: Option<Transfer>) -> Facts {
-        let (voters, committed) = voters_in_contact(context);
-        let standstill = context.log_progress.standstill();
+    /// For how long this node has led.
+    fn age(&self) -> Duration {
+        CHECK_INTERVAL * self.checks
+    }
+
+    /// Why this leader seeks a successor.
+    fn reasons(&self, context: &Context) -> Vec<Reason> {
+        // Under load, a leader always trails its commits. It only has to make progress.
+        let due = self.current.applied + u64::from(self.checks_without_apply >= APPLY_CHECKS_MAX);
+        let outranked = self.is_outranked(context).then_some(Reason::Outranked);
+        faults(context, due).into_iter().map(Reason::Unfit).chain(outranked).collect()
+    }
+
+    fn facts(
+        &self,
+        context: &Context,
+        backoff: &Backoff,
+        reasons: &[Reason],
+        finding: Option<Transfer>,
+    ) -> Facts {
         let commit_checks_max =
             if self.have_large_messages_passed { COMMIT_CHECKS_AFTER_PASS_MAX } else { COMMIT_CHECKS_MAX };
         Facts {
-            voters,
-            committed,
             is_transferring: recent_transfer(context) == Some(self.term),
-            log_stalled_for: (standstill > context.timing.vote_pause() * LOG_TIMEOUTS_MAX)
-                .then_some(standstill),
-            apply_stalled_at: (self.checks_without_apply >= APPLY_CHECKS_MAX).then_some(self.apply_awaits),
-            disk_full_at: (self.checks_without_space >= FULL_CHECKS_MAX).then_some(self.previous.applied),
+            is_backing_off: self.age() < backoff.shortest_term(Instant::now()),
+            seeks_successor: !reasons.is_empty(),
             is_commit_stalled: self.checks_without_commit >= commit_checks_max
                 && !failpoint::is_on("stalled-leader-stays"),
             has_silent_follower: self
@@ -173,8 +187,7 @@ impl Monitor {
                 .calls
                 .iter()
                 .any(|(id, calls)| self.previous.calls.get(id) == Some(calls)),
-            is_outranked: self.is_outranked(context),
-            is_health_due: self.checks % HEALTH_CHECKS == 1 || self.checks_without_space > 0,
+            is_health_due: self.checks % HEALTH_CHECKS == 1,
             finding,
         }
     }
@@ -189,23 +202,21 @@ impl Monitor {
             && !is_held(context, self.term)
     }
 
-    fn start<'a>(&self, context: &'a Context, probe: Probe) -> BoxFuture<'a, Outcome> {
+    fn start<'a>(&self, context: &'a Context, probe: Probe, reasons: &[Reason]) -> BoxFuture<'a, Outcome> {
         match probe {
             Probe::Health => probes::ask_for_health(context).boxed(),
             Probe::LargeMessages => probes::test_large_messages(context).boxed(),
             Probe::CallBack => probes::test_calls(context, self.previous.calls.clone()).boxed(),
-            // A voter that has by now applied what was committed at the previous check keeps up.
-            Probe::Offer => probes::offer_leadership(context, self.previous.committed.index).boxed(),
+            Probe::Offer => {
+                let above = (reasons == [Reason::Outranked]).then(|| context.own_rank());
+                // A voter that has by now applied what was committed at the previous check keeps up.
+                probes::offer_leadership(context, above, self.previous.committed.index, self.age()).boxed()
+            }
         }
     }
 
     /// Notes the outcome of a probe. Returns the transfer for which it speaks.
-    fn conclude(
-        &mut self,
-        context: &Context,
-        preference: &mut Preference,
-        outcome: Outcome,
-    ) -> Option<Transfer> {
+    fn conclude(&mut self, context: &Context, backoff: &Backoff, outcome: Outcome) -> Option<Transfer> {
         match outcome {
             Outcome::Health(voters) => {
                 let full = blocking_full_voter(context.membership().voter_ids().count(), &voters);
@@ -218,28 +229,39 @@ impl Monitor {
                 Some(Transfer { reason: Reason::LargeMessagesLost, to: replacement? })
             }
             Outcome::Calls { replacement } => Some(Transfer { reason: Reason::Uncallable, to: replacement? }),
-            Outcome::Offer(responses) => {
-                let mut fit = Vec::new();
-                for (id, response) in responses {
-                    match response {
-                        Some(Response::Done) => fit.push((id, context.rank(id))),
-                        Some(Response::Refused(objection))
-                            if self.objections.get(&id) != Some(&objection) =>
-                        {
-                            log::info!(
-                                "{} is preferred as the leader, but {objection}",
-                                context.peers.name(id)
-                            );
-                            self.objections.insert(id, objection);
-                        }
-                        _ => {}
-                    }
-                }
-                // An operator may have chosen this leader meanwhile.
-                let to = preference.choose(&fit, Instant::now()).filter(|_| self.is_outranked(context))?;
-                Some(Transfer { reason: Reason::Outranked, to })
+            Outcome::Offer { asked, responses } => {
+                let fit = self.fit_voters(context, responses);
+                self.probation.choose(context.own_rank(), &fit, asked, |reason| match reason {
+                    Reason::Outranked => backoff.priority_delay(Instant::now()),
+                    // No write succeeds meanwhile.
+                    Reason::Unfit(Fault::LogStalled) => context.timing.vote_pause(),
+                    _ => PROBATION,
+                })
             }
         }
+    }
+
+    /// Logs why the others have declined.
+    fn fit_voters(
+        &mut self,
+        context: &Context,
+        responses: Vec<(NodeId, Option<Response>)>,
+    ) -> Vec<(NodeId, Rank)> {
+        let mut fit = Vec::new();
+        for (id, response) in responses {
+            match response {
+                Some(Response::Done) => fit.push((id, context.rank(id))),
+                Some(Response::Refused(objection)) if self.objections.get(&id) != Some(&objection) => {
+                    log::info!(
+                        "{} cannot take over as the leader, because {objection}",
+                        context.peers.name(id)
+                    );
+                    self.objections.insert(id, objection);
+                }
+                _ => {}
+            }
+        }
+        fit
     }
 
     async fn step_down(&mut self, context: &Context, Transfer { reason, to }: Transfer) {
@@ -252,11 +274,12 @@ impl Monitor {
         match reason {
             // This node has the longest log. If the successor fails, it would win the next election with the same network.
             Reason::LargeMessagesLost | Reason::Uncallable => {
-                context.campaign_backoff.begin(why, Instant::now().into())
+                context.network_fault.note_resignation(why, Instant::now().into())
             }
             Reason::Outranked => self.preferred_successor = Some(to),
-            Reason::LogStalled | Reason::ApplyStalled | Reason::DiskFull => {}
+            Reason::Unfit(_) => {}
         }
+        self.has_resigned = reason != Reason::Outranked;
         // An error means that consensus has stopped, which ends this task.
         drop(begin_transfer(context, to).await);
     }

@@ -15,11 +15,15 @@ use tokio::time::Instant;
 use vaultdb_kv::{failpoint, majority, NodeId};
 
 use super::decision::successors;
-use super::transfer::{recent_transfer, voters_in_contact};
+use super::fitness::{examine, Fault};
+use super::transfer::{offer_to, voters_in_contact};
 use crate::context::Context;
 use crate::peer_status::exchange::health_of;
+use crate::raft::type_config::index_of;
+use crate::site::Rank;
 use crate::transport::connection::answer_within;
 use crate::transport::message::{Health, Offer, Request, Response};
+use crate::write::backlog::Backlog;
 
 /// This fills a packet even in a network with jumbo frames.
 static PADDING: [u8; 16 << 10] = [0; 16 << 10];
@@ -36,7 +40,7 @@ pub(super) enum Outcome {
     Health(Vec<(NodeId, Health)>),
     LargeMessages { have_passed: bool, replacement: Option<NodeId> },
     Calls { replacement: Option<NodeId> },
-    Offer(Vec<(NodeId, Option<Response>)>),
+    Offer { asked: Duration, responses: Vec<(NodeId, Option<Response>)> },
 }
 
 pub(super) async fn ask_for_health(context: &Context) -> Outcome {
@@ -45,13 +49,18 @@ pub(super) async fn ask_for_health(context: &Context) -> Outcome {
     Outcome::Health(health_of(context, voters).await)
 }
 
-pub(super) async fn offer_leadership(context: &Context, committed: u64) -> Outcome {
-    let offer = Offer { rank: context.own_rank(), committed };
-    let limit_ms = context.timing.election_timeout_ms_max * RELAY_TIMEOUTS_MAX;
-    let ask = |id| async move { (id, context.call_peer(id, Request::CanLead(offer), limit_ms).await) };
-    let (voters, _) = voters_in_contact(context);
-    let preferred = voters.into_iter().filter(|voter| voter.rank > offer.rank);
-    Outcome::Offer(join_all(preferred.map(|voter| ask(voter.id))).await)
+/// Asks the voters whose rank is `above` a given one, or all. `asked` is passed on to the outcome.
+pub(super) async fn offer_leadership(
+    context: &Context,
+    above: Option<Rank>,
+    committed: u64,
+    asked: Duration,
+) -> Outcome {
+    let offer = Offer { rank: above.unwrap_or(Offer::ANY_RANK), committed };
+    let (mut voters, _) = voters_in_contact(context);
+    voters.retain(|voter| above.is_none_or(|rank| voter.rank > rank));
+    let ask = |id| async move { (id, offer_to(context, id, offer).await) };
+    Outcome::Offer { asked, responses: join_all(voters.iter().map(|voter| ask(voter.id))).await }
 }
 
 pub(super) async fn test_large_messages(context: &Context) -> Outcome {
@@ -108,35 +117,26 @@ pub async fn call_back(context: &Context, leader: NodeId) -> Result<(), &'static
     }
     let answer = context.call_peer(leader, Request::Ping, context.timing.election_timeout_ms_max).await;
     let still_leads = context.leadership().leader.as_ref().is_some_and(|known| known.id == leader);
-    context.campaign_backoff.note_call_of_leader(answer.is_none() && still_leads, Instant::now());
+    context.network_fault.note_call_of_leader(answer.is_none() && still_leads, Instant::now());
     answer.map(drop).ok_or("it cannot call the leader")
 }
 
 /// Responds to [`Request::CanReplace`].
-pub async fn can_replace(context: &Context, leader: NodeId) -> Result<(), &'static str> {
-    if context.campaign_backoff.reason(Instant::now()).is_some() {
-        return Err("it has just given up leadership");
-    }
+pub async fn can_replace(context: &Context, backlog: &Backlog, leader: NodeId) -> Result<(), &'static str> {
+    let committed = index_of(&context.raft.metrics().borrow_watched().local_committed);
+    examine(context, backlog, committed).await.map_err(Fault::describe)?;
     let passes = |id| async move { id != leader && answers_large_probe(context, id).await };
     majority_passes(context, passes).await.then_some(()).ok_or("it does not reach a majority")
 }
 
 /// Responds to [`Request::CanLead`]. A voter declines whenever it could not win the election, or would soon step down itself.
-pub async fn can_lead(context: &Context, offer: Offer) -> Result<(), &'static str> {
-    let own = context.health();
-    let objections = [
-        // The leader may know an earlier site of this node.
-        (context.own_rank() <= offer.rank, "its priority is not higher"),
-        (!context.is_running() || recent_transfer(context).is_some(), "it has just given up leadership"),
-        (context.campaign_backoff.reason(Instant::now()).is_some(), "its network was impaired"),
-        (own.alarms.is_full, "its disk is nearly full"),
-        // This is half of the time after which a leader steps down.
-        (context.log_progress.standstill() > context.timing.vote_pause(), "its disk is slow"),
-        (own.applied < offer.committed, "it has not caught up"),
-    ];
-    let found = objections.into_iter().find(|(applies, _)| *applies);
-    if let Some((_, objection)) = found.filter(|_| !failpoint::is_on("priority-without-health")) {
-        return Err(objection);
+pub async fn can_lead(context: &Context, backlog: &Backlog, offer: Offer) -> Result<(), &'static str> {
+    // The leader may know an earlier site of this node.
+    if offer.rank != Offer::ANY_RANK && context.own_rank() <= offer.rank {
+        return Err("its priority is not higher");
+    }
+    if !failpoint::is_on("priority-without-health") {
+        examine(context, backlog, offer.committed).await.map_err(Fault::describe)?;
     }
     let can_win = failpoint::is_on("priority-without-majority")
         || majority_passes(context, |id| answers_ping(context, id)).await;

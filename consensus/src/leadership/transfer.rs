@@ -1,12 +1,14 @@
 //! Transfers leadership to another voter.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{timeout, timeout_at};
 use vaultdb_kv::{AdminError, NodeId};
 
 use super::decision::{successors, Voter};
@@ -16,11 +18,12 @@ use crate::leader_call::{run_on_leader, NotDone};
 use crate::raft::type_config::index_of;
 use crate::site::Rank;
 use crate::tasks::spawn_on;
-use crate::transport::message::{Request, Response};
+use crate::transport::message::{Offer, Request, Response};
 
 /// How long a leader whose successor failed stops its heartbeats at a time, in election timeouts.
 const SILENCE_TIMEOUTS_MAX: u32 = 10;
-const CATCH_UP_POLL: Duration = Duration::from_millis(5);
+/// A voter gets this many election timeouts to catch up, to sync its log, and to reach the others.
+const OFFER_TIMEOUTS_MAX: u64 = 3;
 
 pub async fn move_leader(
     context: &Context,
@@ -54,7 +57,9 @@ async fn move_leader_here(context: &Context, to: Option<&str>, deadline: Instant
             }
             id
         }
-        None => best_successor(context).await.ok_or_else(|| conflict("there is no other voter".into()))?,
+        None => best_successor(context, deadline)
+            .await
+            .ok_or_else(|| conflict("there is no other voter".into()))?,
     };
     hold_on(context, target).await;
     if target != context.me.id {
@@ -103,17 +108,31 @@ pub fn recent_transfer(context: &Context) -> Option<u64> {
     context.last_transfer.lock().filter(|(_, begun)| begun.elapsed() < longest).map(|(term, _)| term)
 }
 
-/// Waits for about two round trips if a voter of higher rank is behind: its response to the last write may be on its way.
-pub async fn best_successor(context: &Context) -> Option<NodeId> {
-    let end = Instant::now() + context.timing.vote_pause() / 2;
-    loop {
-        let (voters, committed) = voters_in_contact(context);
-        let best = *successors(&voters, committed).first()?;
-        if Instant::now() >= end || voters.iter().all(|voter| voter.rank <= best.rank) {
-            return Some(best.id);
+/// Asks a voter whether it is fit to lead.
+pub(super) async fn offer_to(context: &Context, voter: NodeId, offer: Offer) -> Option<Response> {
+    let limit_ms = context.timing.election_timeout_ms_max * OFFER_TIMEOUTS_MAX;
+    context.call_peer(voter, Request::CanLead(offer), limit_ms).await
+}
+
+/// For a leader that must go. It is the fit voter of the highest rank or, if none is fit, the most promising one.
+pub async fn best_successor(context: &Context, deadline: Instant) -> Option<NodeId> {
+    // The election needs the other half of the time.
+    let end = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+    let (mut awaited, committed) = voters_in_contact(context);
+    let offer = Offer { rank: Offer::ANY_RANK, committed };
+    let ask = |voter: Voter| async move { (voter, offer_to(context, voter.id, offer).await) };
+    let mut responses: FuturesUnordered<_> = awaited.iter().copied().map(ask).collect();
+    let mut best: Option<Voter> = None;
+    let beats = |voter: &Voter, best: Option<Voter>| best.is_none_or(|best| voter.rank > best.rank);
+    while awaited.iter().any(|voter| beats(voter, best)) {
+        let Ok(Some((voter, response))) = timeout_at(end.into(), responses.next()).await else { break };
+        awaited.retain(|other| other.id != voter.id);
+        if response == Some(Response::Done) && beats(&voter, best) {
+            best = Some(voter);
         }
-        sleep(CATCH_UP_POLL).await;
     }
+    let (voters, _) = voters_in_contact(context);
+    best.or_else(|| successors(&voters, committed).first().copied()).map(|voter| voter.id)
 }
 
 /// The other voters that this leader has heard within an election timeout, and its commit index.
@@ -125,17 +144,7 @@ pub(super) fn voters_in_contact(context: &Context) -> (Vec<Voter>, u64) {
     let metrics = metrics.borrow_watched();
     let describe = |id| {
         let matched = index_of(metrics.replication.as_ref()?.get(&id)?);
-        let last_append = peers.last_append(id);
-        let is_receiving =
-            last_append.is_some_and(|(ago, _)| ago < Duration::from_millis(timing.heartbeat_interval_ms));
-        Some(Voter {
-            id,
-            rank: context.rank(id),
-            matched,
-            is_receiving,
-            last_append,
-            health: peers.health(id),
-        })
+        Some(Voter { id, rank: context.rank(id), matched, health: peers.health(id) })
     };
     (ids.into_iter().filter_map(describe).collect(), index_of(&metrics.local_committed))
 }
@@ -170,12 +179,14 @@ pub async fn transfer_leadership(
     }
 }
 
-/// Transfers leadership to the best successor, if there is one; only logs a failure.
-pub async fn try_transfer_leadership(context: &Context, deadline: Instant) {
+/// For a node that is about to stop. It accepts no further offer, and hands over if it leads. A failure is only logged.
+pub async fn leave(context: &Context, deadline: Instant) {
+    context.is_leaving.store(true, Ordering::Relaxed);
     if !context.is_leader() {
         return;
     }
-    if let Some(successor) = best_successor(context).await {
+    // Another node may have been elected while the voters were asked.
+    if let Some(successor) = best_successor(context, deadline).await.filter(|_| context.is_leader()) {
         if let Err(e) = transfer_leadership(context, successor, deadline).await {
             log::warn!("cannot transfer leadership: {e}");
         }

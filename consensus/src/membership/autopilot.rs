@@ -106,7 +106,7 @@ fn find_change(
         alive: &|id| id == context.me.id || alive(id),
         ready: &|id| observations.is_ready(id, Duration::from_millis(rules.stable_ms_min)),
         dead: &|id| {
-            let silent = observations.silence(id, context.peers.last_contact(id));
+            let silent = observations.silence(id, context.peers.last_sign_of_life(id));
             let dead = |ms| silent >= Duration::from_millis(ms);
             id != context.me.id && rules.removal_timeout_ms().is_some_and(dead)
         },

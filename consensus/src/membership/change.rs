@@ -93,7 +93,7 @@ async fn remove(
 
 /// A leader that is to be removed first transfers leadership; its successor removes it.
 async fn resign(context: &Context, deadline: Instant) -> Result<MemberReply, NotDone> {
-    let successor = best_successor(context).await.ok_or_else(|| AdminError::WouldLoseQuorum {
+    let successor = best_successor(context, deadline).await.ok_or_else(|| AdminError::WouldLoseQuorum {
         reason: "no other voter can take over as leader".into(),
     })?;
     match transfer_leadership(context, successor, deadline).await {

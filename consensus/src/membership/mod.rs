@@ -6,7 +6,7 @@
 //! 3. `autopilot` promotes and removes members by that; `change` does so on request. Both ask `quorum` first.
 //! 4. `version_rise`: the leader raises the cluster version once all members support the next one.
 //! 5. `address_update`: a member that has moved has its new address written into the membership.
-//! 6. `removal_check`, `standing`: a node finds out that it was removed, or has founded a second cluster.
+//! 6. `removal_check`: a node finds out that it was removed.
 //!
 //! Invariant: only the leader changes the membership, one step at a time, and a node id is never used again.
 
@@ -20,5 +20,4 @@ pub mod quorum;
 pub mod reachability;
 pub mod registration;
 pub mod removal_check;
-pub mod standing;
 pub mod version_rise;

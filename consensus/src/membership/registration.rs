@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use vaultdb_kv::{AdminError, ApplyResult, Command, MemberAddr, NodeId, Revision};
 
-use super::standing::StandingWatch;
 use crate::api::ProposeError;
 use crate::context::Context;
 use crate::identity::InitialVoter;
@@ -18,6 +17,7 @@ use crate::log_entry::SharedCommand;
 use crate::options::Autopilot;
 use crate::raft::type_config::Membership;
 use crate::read_index::confirmation::ReadIndex;
+use crate::split_brain::watch::StandingWatch;
 use crate::transport::message::ReadOnlyOption;
 use crate::write::propose::Proposer;
 

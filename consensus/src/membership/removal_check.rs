@@ -11,11 +11,11 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
 use vaultdb_kv::NodeId;
 
-use super::standing::StandingWatch;
 use crate::context::{Context, ShutdownReason};
 use crate::identity::Member;
 use crate::raft::type_config::{Membership, StoredMembership};
 use crate::read_index::confirmation::ReadIndex;
+use crate::split_brain::watch::StandingWatch;
 use crate::transport::message::{ReadOnlyOption, Request, Response};
 use crate::transport::peer_table::COPY_PROOF;
 

@@ -120,11 +120,11 @@ mod tests {
     fn version_rises_one_step_once_all_support_it() {
         let upto =
             |newest: &[u32]| newest.iter().map(|newest| Versions { oldest: 1, newest: *newest }).collect();
-        assert_eq!(next_version(5, upto(&[6, 6, 5])), None);
-        assert_eq!(next_version(5, upto(&[6, 6, 6])), Some(6));
-        assert_eq!(next_version(1, upto(&[5, 6, 5])), Some(2));
-        assert_eq!(next_version(6, upto(&[6, 7, 6])), None);
-        assert_eq!(next_version(version::UNSET, upto(&[6, 5, 6])), Some(5));
+        assert_eq!(next_version(6, upto(&[7, 7, 6])), None);
+        assert_eq!(next_version(6, upto(&[7, 7, 7])), Some(7));
+        assert_eq!(next_version(1, upto(&[6, 7, 6])), Some(2));
+        assert_eq!(next_version(7, upto(&[7, 8, 7])), None);
+        assert_eq!(next_version(version::UNSET, upto(&[7, 6, 7])), Some(6));
         assert_eq!(next_version(1, upto(&[])), None, "the membership is not known yet");
     }
 }

@@ -21,11 +21,11 @@ use crate::identity::{Identity, IdentityError};
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
 use crate::log_place::{moved_log, wal_dir, HOME};
 use crate::migration;
-use crate::other_clusters::OtherClusters;
 use crate::raft::log_storage::READ_BYTES_MAX;
 use crate::repair::journal::Journal;
 use crate::repair::known_members::Members;
 use crate::repair::quarantine::{self, Phase, QUARANTINED};
+use crate::split_brain::other_clusters::OtherClusters;
 use crate::stores::{fit_log, has_files, open_on_disk};
 
 /// A new log is built here if the old one is damaged, or is on another disk: a copy of the directory may still need that one.

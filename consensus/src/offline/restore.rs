@@ -17,7 +17,7 @@ use super::revision_jump::{revision_jump, OldState};
 use crate::identity::{Identity, FIRST_NODE_ID};
 use crate::log_entry::{self, LogPayload, MembershipRecord};
 use crate::log_place::wal_dir;
-use crate::other_clusters::OtherClusters;
+use crate::split_brain::other_clusters::OtherClusters;
 
 /// What an empty data directory may contain: the lock of this command, and a directory of the file system.
 const IGNORED: [&str; 2] = ["LOCK", "lost+found"];

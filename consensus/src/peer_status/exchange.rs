@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use vaultdb_kv::{version, NodeId};
+use vaultdb_kv::NodeId;
 
 use super::contents::{learn, own_gossip, unresolved_members};
-use super::legacy;
 use crate::context::Context;
 use crate::transport::message::{Gossip, Health, PeerStatus, Request, Response};
 
@@ -48,15 +47,10 @@ pub async fn health_of(context: &Context, peers: Vec<NodeId>) -> Vec<(NodeId, He
 }
 
 async fn exchange(context: &Context, peer: NodeId, gossip: Option<Gossip>, limit_ms: u64) -> Option<Health> {
-    let status = if context.store.cluster_version() < version::PEER_STATUS {
-        legacy::exchange(context, peer, gossip, limit_ms).await?
-    } else {
-        let request = Request::ExchangeStatus(Box::new(PeerStatus { health: context.health(), gossip }));
-        let Response::Status(status) = context.call_peer(peer, request, limit_ms).await? else { return None };
-        *status
-    };
+    let request = Request::ExchangeStatus(Box::new(PeerStatus { health: context.health(), gossip }));
+    let Response::Status(status) = context.call_peer(peer, request, limit_ms).await? else { return None };
     let health = status.health;
-    record(context, peer, status);
+    record(context, peer, *status);
     Some(health)
 }
 

@@ -2,10 +2,8 @@
 //!
 //! 1. `contents` builds this node's status, and enters that of a peer into the peer table.
 //! 2. `exchange` sends it: to all members after a change, and whenever a caller needs a peer's health.
-//! 3. `legacy` does the same with the separate requests of release 0.6.0.
 //!
 //! Invariant: a status is only a hint. No read, write or vote relies on it for its safety.
 
 mod contents;
 pub mod exchange;
-pub mod legacy;

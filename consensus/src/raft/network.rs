@@ -131,8 +131,6 @@ where
     let answers = appends.map(move |(Merged { rpc, stands_for_two }, mut room)| {
         let (prev, last) = (rpc.prev_log_id, rpc.last_log_id());
         let transfers = (!rpc.entries.is_empty()).then(|| network.transfers.clone());
-        // Earlier entries may be on the peer's disk already.
-        let is_new = rpc.entries.last().is_some_and(|e| log_id(&e.log_id).term == rpc.vote.leader_id.term);
         let (peers, sent) = (network.connections.peers.clone(), Instant::now());
         let pacing =
             (!rpc.entries.is_empty()).then(|| network.pacing.clone()).inspect(|pacing| pacing.sent(to, sent));
@@ -153,9 +151,6 @@ where
             let has_succeeded = matches!(answer, Ok(AppendAnswer::Success));
             if let Some(pacing) = pacing {
                 pacing.answered(to, is_current && has_succeeded, Instant::now());
-            }
-            if is_new && has_succeeded {
-                peers.record_append(to, sent.elapsed());
             }
             if let Some(last) = last.filter(|_| has_succeeded) {
                 acknowledged.record(term, to, last.index());

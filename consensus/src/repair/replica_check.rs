@@ -13,7 +13,7 @@ use vaultdb_storage::DamageKind;
 use super::agreement::{self, ConsistencyCheck, Findings};
 use super::history_check::HistoryCheck;
 use crate::context::Context;
-use crate::leadership::transfer::try_transfer_leadership;
+use crate::leadership::transfer::leave;
 use crate::raft::type_config::StoredMembership;
 use crate::transport::message::{Request, Response};
 
@@ -89,6 +89,6 @@ async fn stop(context: &Context, index: u64) {
     );
     log::error!("{reason}");
     let limit = context.timing.election_timeout_max() * HAND_OVER_TIMEOUTS_MAX;
-    try_transfer_leadership(context, Instant::now() + limit).await;
+    leave(context, Instant::now() + limit).await;
     context.store.report_damage(DamageKind::Diverged, reason);
 }

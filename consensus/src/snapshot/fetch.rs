@@ -50,6 +50,7 @@ impl Offers {
         self.open.lock().insert(caller.node, offer);
         let build = move || {
             failpoint::stall("snapshot-offering");
+            failpoint::delay("repair-slow");
             store.build_snapshot()
         };
         let snapshot = blocking(build).await?;

@@ -33,7 +33,6 @@ pub fn make_room(
     disk.set_missing_bytes((missing > 0).then_some(missing));
     match missing {
         0 => Ok(()),
-        // A leader of release 0.6.0 pauses only if it finds the first three words.
         _ => Err(format!("the disk lacks {missing} bytes for the snapshot")),
     }
 }

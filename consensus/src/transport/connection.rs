@@ -213,6 +213,9 @@ impl ConnectionTask {
                 if let Some(original) = refusal.original {
                     peers.record_refusal_as_copy(hello.to, original);
                 }
+                if refusal.is_repairing {
+                    peers.record_repair(hello.to);
+                }
                 match refusal.cluster_id {
                     Some(other) if other != hello.cluster_id => peers.record_other_cluster(addr, &other),
                     Some(_) if !hello.versions.support(refusal.cluster_version) => {

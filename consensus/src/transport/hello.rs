@@ -73,6 +73,15 @@ pub struct Refusal {
     /// The address of another running process with the caller's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original: Option<String>,
+    /// The node is alive, and expects to return as the member that it was.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_repairing: bool,
+}
+
+impl Refusal {
+    pub fn during_repair() -> Self {
+        Self { reason: "this node is repairing its data".into(), is_repairing: true, ..Self::default() }
+    }
 }
 
 /// A request between nodes that form a cluster.
@@ -100,7 +109,7 @@ pub struct PeerJoin {
     pub request: JoinRequest,
     /// The only cluster to join; `None` for any.
     pub cluster_id: Option<String>,
-    /// Has no effect, and is sent as `false`. Release 0.6.0 needs the field.
+    /// Has no effect, and is sent as `false`. Release 0.7.0 needs the field.
     pub is_founder: bool,
 }
 
@@ -176,6 +185,7 @@ impl Hello {
                 cluster_id: Some(me.cluster_id.clone()),
                 cluster_version,
                 original: None,
+                is_repairing: false,
             })
         };
         if self.cluster_id != me.cluster_id {
@@ -262,6 +272,7 @@ mod tests {
         assert_eq!(text(&welcome), r#"{"welcome":{"version":2,"versions":{"oldest":1,"newest":2}}}"#);
         let refused = HelloAnswer::Refused(Refusal {
             original: None,
+            is_repairing: false,
             reason: "r".into(),
             cluster_id: Some("c".into()),
             cluster_version: 2,
@@ -317,7 +328,7 @@ mod tests {
             }
         }
         assert!(agree((release(5), 0), (release(7), 0)).is_err(), "nothing in common");
-        assert!(agree((release(3), 4), (release(4), 4)).unwrap_err().contains("to 0.6.0 first"));
+        assert!(agree((release(4), 5), (release(5), 5)).unwrap_err().contains("to 0.7.0 first"));
     }
 
     #[test]

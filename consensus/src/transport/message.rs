@@ -145,13 +145,18 @@ pub struct Gossip {
     pub ips: Vec<(NodeId, IpAddr)>,
 }
 
-/// What a voter must match to take over from a leader because of its rank.
+/// What a voter must match to take over from a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// Of the leader.
+    /// The voter needs a higher one, unless this is [`Offer::ANY_RANK`].
     pub rank: Rank,
     /// A recent commit index of the leader.
     pub committed: u64,
+}
+
+impl Offer {
+    /// This is the lowest rank, so that voters of release 0.7.0 accept such an offer, too.
+    pub const ANY_RANK: Rank = Rank::Tiebreaker;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -237,8 +242,8 @@ pub enum Request {
     GetReport(String),
     /// Answered with `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
     CheckCertificates,
-    /// From the cluster version [`PEER_STATUS`](vaultdb_kv::version::PEER_STATUS) on, it replaces `Announce`, `ExchangeSites`,
-    /// `GetAbility`, `GetAlarms` and `GetIp`.
+    /// It replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those are refused, and stay only because the
+    /// position of a variant is its code.
     ExchangeStatus(Box<PeerStatus>),
 }
 

@@ -5,7 +5,6 @@ pub(crate) mod connection;
 pub(crate) mod connection_pool;
 pub(crate) mod etcd_peer;
 pub(crate) mod faults;
-pub(crate) mod foreign_calls;
 pub(crate) mod frame_codec;
 pub(crate) mod hello;
 pub(crate) mod link;

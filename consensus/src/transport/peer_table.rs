@@ -63,8 +63,8 @@ struct Peer {
     contact: Option<Instant>,
     /// What it supports, by its last connection.
     versions: Option<Versions>,
-    /// When it last made entries durable for this node as the leader, and how long that took.
-    append: Option<(Instant, Duration)>,
+    /// When it last said that it is being repaired.
+    repair: Option<Instant>,
     health: Option<(Instant, Health)>,
     site: Option<SiteClaim>,
     traffic: Option<Arc<PeerTraffic>>,
@@ -109,13 +109,13 @@ impl PeerTable {
         self.had_contact_within(peer, Duration::from_millis(CONTACT_MS_MAX))
     }
 
-    pub fn record_append(&self, id: NodeId, took: Duration) {
-        self.update(id, |peer| peer.append = Some((Instant::now(), took)));
+    pub fn record_repair(&self, id: NodeId) {
+        self.update(id, |peer| peer.repair = Some(Instant::now()));
     }
 
-    /// How long ago the peer last stored entries, and how long that took with its fsync.
-    pub fn last_append(&self, id: NodeId) -> Option<(Duration, Duration)> {
-        self.get(id, |peer| peer.append).map(|(at, took)| (at.elapsed(), took))
+    /// The time since the last contact or report of a repair. A peer under repair is alive, but counts for no quorum.
+    pub fn last_sign_of_life(&self, id: NodeId) -> Option<Duration> {
+        self.get(id, |peer| peer.contact.max(peer.repair)).map(|at| at.elapsed())
     }
 
     pub fn record_health(&self, id: NodeId, health: Health) {

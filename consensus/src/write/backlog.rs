@@ -53,6 +53,14 @@ impl Backlog {
         appends < UNSYNCED_APPENDS_MAX && bytes < self.log_queue_bytes / 4 * 3
     }
 
+    /// Makes the log write and sync, by saving its vote again. Returns whether that has worked.
+    pub async fn sync_log(&self) -> bool {
+        let Some(vote) = self.log.vote().filter(|_| self.log_has_room()) else { return false };
+        let (sender, synced) = tokio::sync::oneshot::channel();
+        let done = self.progress.track(0, move |result| drop(sender.send(result)));
+        self.log.save_vote(vote, done).is_ok() && matches!(synced.await, Ok(Ok(())))
+    }
+
     /// For the leader. Entries without a majority count, too, since they may all be committed at once.
     pub async fn wait_for_room(
         &self,

@@ -87,15 +87,20 @@ async fn a_follower_says_where_its_log_ends() {
     cluster.stop().await;
 }
 
-/// Release 0.6.0 passes on the addresses of removed members for ever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_addresses_of_members_are_passed_on() {
     let cluster = Cluster::start_with(2, Plan { timing: PATIENT, ..Plan::default() }).await;
     let peer = RoughPeer { cluster: &cluster, dialler: cluster.pipes.dialler("rough:1") };
     let removed = Claim { id: 9, addr: vaultdb_kit::clusters::addr("removed"), since_ms: 1 };
-    let response =
-        peer.ask(cluster.nodes[0].status().node.id, 1, Request::Announce(vec![removed])).await.unwrap();
-    let claims: Vec<Claim> = postcard::from_bytes(&response[1..]).unwrap();
+    // A status has the alarms, the applied index, and lists of addresses, sites and IP addresses.
+    let status = ((false, false), 0_u64, Some((vec![removed], Vec::<u8>::new(), Vec::<u8>::new())));
+    let response = peer
+        .ask(cluster.nodes[0].status().node.id, 1, Request::ExchangeStatus(fields(status)))
+        .await
+        .unwrap();
+    let (_, _, claims): ((bool, bool), u64, Option<Vec<Claim>>) =
+        postcard::from_bytes(&response[1..]).unwrap();
+    let claims = claims.unwrap();
     assert!(!claims.is_empty() && claims.iter().all(|claim| claim.id != 9), "{claims:?}");
     cluster.stop().await;
 }

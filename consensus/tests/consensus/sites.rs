@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vaultdb_consensus::{Consensus, Site, Timing};
 use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan, PRIORITY_DELAY};
-use vaultdb_kv::{AdminError, DiskThresholds, DiskUsage, Versions};
+use vaultdb_kv::{AdminError, DiskThresholds, DiskUsage};
 
 /// node0 is the tiebreaker and founds the cluster. node2 is preferred. Each has a zone of its own.
 fn site(name: &str) -> Site {
@@ -121,9 +121,8 @@ async fn sites_are_known_of_members_that_are_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn priorities_and_full_disks_count_before_an_upgrade_is_complete() {
-    let versions = Versions { oldest: 1, newest: vaultdb_kv::version::PEER_MIN };
-    let cluster = start(Plan { versions, ..Plan::default() }).await;
+async fn a_preferred_voter_with_a_full_disk_does_not_lead() {
+    let cluster = start(Plan::default()).await;
     let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: true };
     cluster.disk_budgets["node2"].record(usage, DiskThresholds { read_only: 80, resume: 100 });
     wait_until_leads(&cluster, 1).await;
@@ -144,7 +143,6 @@ async fn a_tiebreaker_that_has_answered_first_is_not_the_successor() {
     })
     .await;
     cluster.mute(1, 0);
-    // From then on, node1 does not count as receiving entries.
     let silence = Duration::from_millis(2 * timing.heartbeat_interval_ms);
     tokio::time::sleep(silence).await;
     cluster.put(0, "k", "v", 10_000).await.unwrap();

@@ -53,6 +53,12 @@ pub enum Kind {
     LargeLoss,
     /// A node can call the others, but they cannot call it.
     ClosedPort,
+    /// All disks stand still together, as when shared storage pauses.
+    SharedStall,
+    /// A disk takes longer for each sync than that of a leader may.
+    StalledDisk,
+    /// A disk is nearly full.
+    FullDisk,
 }
 
 /// A fault of a whole site or of its only node, with what must hold meanwhile.
@@ -77,6 +83,14 @@ pub enum Trial {
     SlowEverywhere,
     /// A follower returns with an older copy of its disk, and gives up its id.
     SetBack,
+    /// All disks stand still together, several times. There is no election.
+    SharedStall,
+    /// A slow sync fills the queue of the leader's log, and the next one hangs. Another node takes over.
+    HungWithFullQueue,
+    /// Each follower in turn applies nothing while the leader is asked to hand over. That follower is not chosen.
+    StalledSuccessor,
+    /// One follower is down, the other has a slow disk, and the leader's disk is full. There is no election.
+    NobodyFit,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Injects one fault into the cluster, and ends it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use tokio::task::spawn_blocking;
@@ -13,11 +13,15 @@ use crate::events::record;
 use crate::faults::{Fault, Kind, Target};
 use crate::machine;
 use crate::network::Impairment;
+use crate::random::Random;
 
 /// For a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(10);
 /// On a slow link: a million bytes per second.
 const SLOW_NS_PER_BYTE: u64 = 1_000;
+/// A pause of shared storage reaches its disks within this time.
+const STALL_SPREAD_MS: u64 = 100;
+const STALL_STEP: Duration = Duration::from_millis(10);
 /// From seconds to ten years.
 const CLOCK_ERRORS_MS: [i64; 5] = [3_000, 90_000, 3_600_000, 86_400_000, 315_360_000_000];
 
@@ -50,11 +54,13 @@ pub async fn inject(cluster: &Cluster, mut fault: Fault) {
         Kind::Isolate | Kind::Split | Kind::Link | Kind::OneWay | Kind::IsolateAll => {
             block(cluster, blocked_directions(&mut fault, node, &others), lasts).await;
         }
-        Kind::SlowDisk => {
-            let fsync = Duration::from_millis(fault.random.between(5, 100));
-            cluster.with(node, |node| node.slow_disk(Some(fsync)));
+        Kind::SlowDisk => slow_disk(cluster, node, fault.random.between(5, 100), lasts).await,
+        Kind::StalledDisk => slow_disk(cluster, node, fault.random.between(600, 2_000), lasts).await,
+        Kind::SharedStall => stall_all_disks(cluster, lasts, &mut fault.random).await,
+        Kind::FullDisk => {
+            cluster.with(node, |node| node.fill_disk(true));
             sleep(lasts).await;
-            cluster.with(node, |node| node.slow_disk(None));
+            cluster.with(node, |node| node.fill_disk(false));
         }
         Kind::FsyncFail => {
             cluster.expect_exit(node);
@@ -97,6 +103,27 @@ async fn lose_state(cluster: &Cluster, node: usize, others: &[usize], fault: &mu
     replace_state(cluster, node, *fault.random.pick(others), &mut fault.random).await;
 }
 
+async fn slow_disk(cluster: &Cluster, node: usize, fsync_ms: u64, lasts: Duration) {
+    cluster.with(node, |node| node.slow_disk(Some(Duration::from_millis(fsync_ms))));
+    sleep(lasts).await;
+    cluster.with(node, |node| node.slow_disk(None));
+}
+
+pub async fn stall_all_disks(cluster: &Cluster, lasts: Duration, random: &mut Random) {
+    let stall_disk = async |(node, delay_ms)| {
+        sleep(Duration::from_millis(delay_ms)).await;
+        let end = Instant::now() + lasts;
+        // Whenever a sync begins, it ends with the stall.
+        while let Some(rest) = end.checked_duration_since(Instant::now()) {
+            cluster.with(node, |node| node.slow_disk(Some(rest)));
+            sleep(STALL_STEP).await;
+        }
+        cluster.with(node, |node| node.slow_disk(None));
+    };
+    let delays = Vec::from_iter((0..cluster.count()).map(|node| (node, random.below(STALL_SPREAD_MS))));
+    join_all(delays.into_iter().map(stall_disk)).await;
+}
+
 async fn impair(cluster: &Cluster, node: usize, impairment: Impairment, lasts: Duration) {
     cluster.network.impair(&cluster.addr(node), Some(impairment));
     sleep(lasts).await;
@@ -120,12 +147,12 @@ async fn black_out(cluster: &Cluster, fault: &mut Fault) {
 
 async fn move_leader(cluster: &Cluster, node: usize, limit: Duration) {
     let Some(client) = cluster.client(node) else { return };
-    let deadline = std::time::Instant::now() + limit;
+    let deadline = Instant::now() + limit;
     let moved = client.ask(async move |node| node.transfer_leader(None, deadline).await).await;
     record(&format!("leadership transfer: {moved:?}"));
 }
 
-async fn stall(cluster: &Cluster, node: usize, lasts: Duration) {
+pub async fn stall(cluster: &Cluster, node: usize, lasts: Duration) {
     let Some(client) = cluster.client(node) else { return };
     let stall = move |node: Consensus| {
         let store = node.store();

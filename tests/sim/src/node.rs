@@ -16,7 +16,7 @@ use vaultdb_consensus::{
     ScrubOptions, Site, StartError, Stores, Timing,
 };
 use vaultdb_kv::faults::FAULT_DURATION_MAX;
-use vaultdb_kv::{DiskBudget, FaultKind, Faults};
+use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage, FaultKind, Faults};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::sim_disk::{Image, SimDisk};
 use vaultdb_storage::{DiskLog, LogOptions, Snapshot, StateMachine, StoreOptions};
@@ -31,6 +31,8 @@ use crate::network::Network;
 
 /// Small, so that a short run creates and deletes many segments.
 const SEGMENT_BYTES: usize = 64 << 10;
+/// Small, so that a few large values fill it.
+pub const LOG_QUEUE_BYTES: usize = 4 << 20;
 pub const PRIORITY_DELAY: Duration = Duration::from_secs(1);
 const TIMING: Timing =
     Timing { heartbeat_interval_ms: 50, election_timeout_ms_min: 250, election_timeout_ms_max: 400 };
@@ -149,7 +151,12 @@ pub struct DiskCopy {
 }
 
 fn log_options(member: &Member) -> LogOptions {
-    LogOptions { segment_bytes: SEGMENT_BYTES, owner: Some(member.instance.clone()), ..LogOptions::default() }
+    LogOptions {
+        segment_bytes: SEGMENT_BYTES,
+        queue_bytes_max: LOG_QUEUE_BYTES,
+        owner: Some(member.instance.clone()),
+        ..LogOptions::default()
+    }
 }
 
 pub struct Node {
@@ -162,6 +169,7 @@ pub struct Node {
     snapshot: Option<Snapshot>,
     fsync: Duration,
     faults: Arc<Faults>,
+    disk_budget: Arc<DiskBudget>,
     process: Option<Process>,
     /// Whether no process has used this disk yet.
     is_new: bool,
@@ -183,6 +191,7 @@ impl Node {
             snapshot,
             fsync,
             faults,
+            disk_budget: Arc::default(),
             process,
             is_new,
             is_lost,
@@ -212,6 +221,7 @@ impl Node {
         let (life, alive) = watch::channel(());
         let store = Arc::new(OnceLock::new());
         self.faults = Arc::default();
+        self.disk_budget = DiskBudget::new(self.member.name.clone(), Arc::default()).into();
         self.slow_disk(None);
         // The node that proposed the cluster starts the first election.
         let is_proposer = self.founders.first().is_some_and(|first| first.id == self.member.id);
@@ -223,6 +233,7 @@ impl Node {
             disk: self.disk.clone(),
             snapshot: self.snapshot.clone(),
             faults: self.faults.clone(),
+            disk_budget: self.disk_budget.clone(),
             settings: settings.clone(),
             store: store.clone(),
         };
@@ -277,6 +288,13 @@ impl Node {
         self.disk.set_sync_time(fsync.unwrap_or(self.fsync));
     }
 
+    /// Lasts until the process ends.
+    pub fn fill_disk(&self, is_full: bool) {
+        let free_bytes = if is_full { 1 << 30 } else { 1 << 39 };
+        let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only: is_full };
+        self.disk_budget.record(usage, DiskThresholds { read_only: 2 << 30, resume: 3 << 30 });
+    }
+
     pub fn set_wall_error(&mut self, ahead_ms: i64) {
         self.wall_error_ms = ahead_ms;
         self.process().into_iter().for_each(|process| machine::set_wall_error(process, ahead_ms));
@@ -296,6 +314,7 @@ struct Start {
     disk: SimDisk,
     snapshot: Option<Snapshot>,
     faults: Arc<Faults>,
+    disk_budget: Arc<DiskBudget>,
     settings: Settings,
     store: Arc<OnceLock<Arc<StateMachine>>>,
 }
@@ -352,7 +371,7 @@ impl Start {
     }
 
     fn consensus(self) -> Result<Consensus, StartError> {
-        let Start { founding, member, founders, disk, snapshot, faults, settings, .. } = self;
+        let Start { founding, member, founders, disk, snapshot, faults, disk_budget, settings, .. } = self;
         let Settings { network, invariants, snapshot_every, cache_bytes, time_scale, commits, .. } = settings;
         let site = settings.sites.get(&member.name).cloned().unwrap_or_default();
         let log = LogOptions { faults: faults.clone(), ..log_options(&member) };
@@ -381,7 +400,6 @@ impl Start {
             history: HistoryOptions { bytes_max: 64 << 10, ..HistoryOptions::default() },
             ..default_raft_options()
         };
-        let disk_budget = Arc::new(DiskBudget::new(member.name.clone(), Arc::default()));
         Consensus::start(ConsensusConfig {
             node: NodeOptions {
                 mode: Default::default(),

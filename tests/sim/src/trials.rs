@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use tokio::time::sleep;
 use vaultdb_consensus::{Consensus, Site};
 use vaultdb_kv::{Command, Key, Write};
@@ -10,8 +11,9 @@ use vaultdb_kv::{Command, Key, Write};
 use crate::cluster::{Cluster, REQUEST_MAX};
 use crate::events::{fail, record};
 use crate::faults::Trial;
+use crate::inject::{stall, stall_all_disks};
 use crate::network::Impairment;
-use crate::node::PRIORITY_DELAY;
+use crate::node::{LOG_QUEUE_BYTES, PRIORITY_DELAY};
 use crate::random::Random;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -28,6 +30,9 @@ const FLICKERING: Duration = Duration::from_secs(20);
 const RETURNS_MAX: usize = 4;
 /// Longer than a leader's disk may stand still.
 const SLOW_FSYNC: Duration = Duration::from_millis(900);
+/// Just shorter than that.
+const TOLERATED_FSYNC: Duration = Duration::from_millis(450);
+const SHARED_STALLS: usize = 5;
 /// Long enough for a leader to test its network.
 const STALLING_FSYNC: Duration = Duration::from_secs(3);
 /// Until another node takes writes, as the manual promises.
@@ -56,6 +61,10 @@ impl Trials<'_> {
                 Trial::ClosedPort => self.impair_leader(Impairment::ClosedPort, CLOSED_PORT_MAX).await,
                 Trial::SlowEverywhere => self.slow_all_disks().await,
                 Trial::SetBack => self.set_follower_back().await,
+                Trial::SharedStall => self.pause_shared_storage(&mut random).await,
+                Trial::HungWithFullQueue => self.hang_with_full_queue().await,
+                Trial::StalledSuccessor => self.hand_over_beside_stalled_stores().await,
+                Trial::NobodyFit => self.impair_all_differently().await,
             }
         }
         self.wait_for_preferred().await;
@@ -171,6 +180,69 @@ impl Trials<'_> {
         sleep(2 * WATCHED).await;
     }
 
+    async fn pause_shared_storage(&self, random: &mut Random) {
+        for _ in 0..SHARED_STALLS {
+            let stall = stall_all_disks(self.cluster, STALLING_FSYNC, random);
+            tokio::join!(
+                stall,
+                self.expect_no_election(STALLING_FSYNC + OUTAGE, "all disks have paused together")
+            );
+        }
+    }
+
+    async fn hang_with_full_queue(&self) {
+        let leader = self.wait_for_regular_leader(&self.all()).await;
+        let slow_down = |fsync| self.cluster.with(leader, |node| node.slow_disk(fsync));
+        slow_down(Some(TOLERATED_FSYNC));
+        let fill_and_hang = async {
+            sleep(POLL).await;
+            slow_down(Some(3 * FAILOVER_MAX));
+            join_all((0..4).map(|_| self.write_bytes_at(leader, LOG_QUEUE_BYTES / 5))).await;
+        };
+        // The small write begins the slow sync.
+        tokio::join!(self.write_at(leader), fill_and_hang);
+        self.wait_for_leader(&self.others(&[leader]), FAILOVER_MAX, "whose disk works").await;
+        slow_down(None);
+        sleep(3 * FAILOVER_MAX).await;
+    }
+
+    async fn hand_over_beside_stalled_stores(&self) {
+        for position in 0..self.sites.len() - 1 {
+            let leader = self.wait_for_regular_leader(&self.all()).await;
+            let stalled = self.others(&[leader])[position];
+            let hand_over = async {
+                sleep(OUTAGE).await;
+                self.write_at(leader).await;
+                sleep(OUTAGE).await;
+                let transfer =
+                    async |node: Consensus| node.transfer_leader(None, Instant::now() + REQUEST_MAX).await;
+                self.cluster.client(leader)?.ask(transfer).await?.ok()
+            };
+            let ((), successor) = tokio::join!(stall(self.cluster, stalled, WATCHED), hand_over);
+            if successor.as_ref().is_none_or(|name| *name == self.cluster.name(stalled)) {
+                fail(&format!(
+                    "the successor is {successor:?}, and {} applies nothing",
+                    self.cluster.name(stalled)
+                ));
+            }
+            sleep(OUTAGE).await;
+        }
+    }
+
+    async fn impair_all_differently(&self) {
+        let cluster = self.cluster;
+        let full = self.wait_for_regular_leader(&self.all()).await;
+        let [slow, down] = self.others(&[full])[..] else { fail("this trial needs three nodes") };
+        cluster.kill(down, None);
+        cluster.with(slow, |node| node.slow_disk(Some(SLOW_FSYNC)));
+        cluster.with(full, |node| node.fill_disk(true));
+        self.expect_no_election(4 * WATCHED, "no voter is fit to lead").await;
+        cluster.start(down);
+        self.wait_for_leader(&[down], 3 * FAILOVER_MAX, "without a fault").await;
+        cluster.with(slow, |node| node.slow_disk(None));
+        cluster.with(full, |node| node.fill_disk(false));
+    }
+
     async fn set_follower_back(&self) {
         let cluster = self.cluster;
         let follower = self.others(&[self.wait_for_regular_leader(&self.all()).await])[0];
@@ -247,8 +319,12 @@ impl Trials<'_> {
     }
 
     async fn write_at(&self, node: usize) -> bool {
+        self.write_bytes_at(node, 0).await
+    }
+
+    async fn write_bytes_at(&self, node: usize, bytes: usize) -> bool {
         let Some(client) = self.cluster.client(node) else { return false };
-        let write = Write::Set { pairs: vec![(Key::new("trial").expect("short"), String::new().into())] };
+        let write = Write::Set { pairs: vec![(Key::new("trial").expect("short"), vec![0; bytes].into())] };
         let propose = async move |node: Consensus| {
             let now = Instant::now();
             node.propose(vec![Arc::new(Command::from(write))], now, now + REQUEST_MAX).await
@@ -260,7 +336,10 @@ impl Trials<'_> {
         let term = self.cluster.invariants.last_term();
         sleep(within).await;
         if let Some(leader) = self.cluster.invariants.leader_after(term) {
-            fail(&format!("leadership has moved to node {leader}, although {although}"));
+            let elections = self.cluster.invariants.last_term() - term;
+            fail(&format!(
+                "leadership has moved to node {leader} (elections: {elections}), although {although}"
+            ));
         }
     }
 

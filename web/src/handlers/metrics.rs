@@ -265,7 +265,7 @@ fn write_ports(page: &mut Page, node: &WorkerHandle) {
     }
     if let Some(standing) = standing(node) {
         let help = "Whether this node has bootstrapped a cluster while another one calls it as its member.";
-        page.gauge("vaultdb_server_is_second_cluster", help, u8::from(standing.is_second));
+        page.gauge("vaultdb_server_is_second_cluster", help, u8::from(standing.is_second()));
     }
     if let Some(expiry) = certificate_expiry(node) {
         let help = "Unix time at which the operator's certificate, or one of its issuers, expires.";

@@ -149,7 +149,7 @@ const ADVICE: &str =
 /// Checks whether another cluster keeps calling this node as its member, or one of its peers belongs to another cluster.
 pub(super) fn check_identity(observed: &Observation<'_>) -> Option<HealthState> {
     let standing = observed.replica?.0.standing();
-    let Some(caller) = &standing.called_by else {
+    let Some(caller) = standing.called_by() else {
         return Some(standing.other_peer.as_ref().map_or_else(HealthState::healthy, |peer| {
             HealthState::degraded(format!(
                 "the peer at {} belongs to cluster {}, and this node to cluster {}: {ADVICE}",
@@ -161,7 +161,7 @@ pub(super) fn check_identity(observed: &Observation<'_>) -> Option<HealthState> 
         Some(id) => format!("cluster {id}"),
         None => "a cluster with another secret".to_owned(),
     };
-    Some(match standing.is_second {
+    Some(match standing.is_second() {
         true => HealthState::failed(format!(
             "this node has bootstrapped a second cluster: {other} has called it as its member. {}",
             standing.ways_out()

@@ -72,7 +72,7 @@ fn status(worker: &Worker, request: &HealthCheckRequest) -> ServingStatus {
     let is_stopping = worker.shared.stop.wait().now_or_never().is_some();
     if !request.service.is_empty() {
         ServingStatus::ServiceUnknown
-    } else if !is_stopping && standing(&worker.node).is_some_and(|standing| !standing.is_second) {
+    } else if !is_stopping && standing(&worker.node).is_some_and(|standing| !standing.is_second()) {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing

@@ -62,6 +62,20 @@ fn one_intact_node_heals_the_others() {
     fails(vaultdb().arg("check").arg(cluster.dir().join("none")), 1, &["not a data directory"]);
 }
 
+/// Verifying its own data and fetching a state each take longer than a dead member is kept.
+#[test]
+fn a_voter_stays_during_a_long_repair() {
+    let delays = ("VAULT_FAILPOINT", "repair-slow:13000");
+    let (mut cluster, history) = filled(4, &[("VAULTDB_DEAD_MEMBER_TIMEOUT_MS", "10s"), delays]);
+    let id = cluster.status(3).id();
+    cluster.kill9(3);
+    lose(&cluster, 3, &["snapshots", "rocksdb"]);
+    wait_repaired(&mut cluster, 3);
+    cluster.wait_formed();
+    history.verify(&[cluster.port(3)]);
+    assert_eq!(cluster.status(3).id(), id);
+}
+
 #[test]
 fn a_repair_continues_after_a_kill_at_any_step() {
     let (mut cluster, history) = filled(3, &[]);

@@ -1,63 +1,45 @@
-//! Finds out whether this node has founded a second cluster: it was started empty at the address of another cluster's member.
+//! The task that keeps the standing of this node up to date, and gives way to the cluster to which the node belongs.
 //!
-//! Invariant: only a cluster that empty nodes have founded can be a second one. Calls alone only make its only member unready. A
-//! member withdraws its keys once `bootstrap::give_way` has verified them.
+//! Invariant: a check never waits for an inquiry, so a silent caller does not delay the status.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures::future::{BoxFuture, Fuse, FusedFuture};
+use futures::FutureExt;
 use parking_lot::RwLock;
 use tokio::sync::{watch, Mutex, Notify};
 use uuid::Uuid;
-use vaultdb_kv::{unix_ms, Revision};
+use vaultdb_kv::unix_ms;
 
+use super::foreign_calls::{ForeignCaller, ForeignCalls};
+use super::other_clusters::OtherClusters;
+use super::status::{SplitBrainStatus, Standing};
+use super::writes::is_empty;
 use crate::cluster_id::{is_younger, was_founded};
 use crate::context::Context;
-use crate::options::NodeMode;
-use crate::other_clusters::OtherClusters;
 use crate::tasks::spawn_blocking;
 use crate::transport::callers::Callers;
-use crate::transport::foreign_calls::{ForeignCaller, ForeignCalls};
 use crate::transport::hello::Hello;
-use crate::transport::peer_table::OtherCluster;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Of a store in which no key was ever written.
-const EMPTY_REVISION: Revision = 1;
+const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Clients may write to a new cluster before the first call of the old one, which comes within this time.
 const FIRST_CALL_MAX: Duration = Duration::from_secs(1);
 
-/// How this node's cluster relates to others.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SplitBrainStatus {
-    pub cluster_id: String,
-    /// The cluster from which it was restored or recovered. Only the node on which that was done knows.
-    pub replaces: Option<String>,
-    /// Who keeps calling this node as a member of another cluster.
-    pub called_by: Option<ForeignCaller>,
-    /// That cluster is the one that clients mean.
-    pub is_second: bool,
-    /// It has a leader and lists all members. This node serves no keys until an operator has chosen between the two.
-    pub has_withdrawn: bool,
-    pub other_peer: Option<OtherCluster>,
-    pub mode: NodeMode,
+/// Talks to the nodes of other clusters. The start of a node provides this, because it asks and decides in the same way.
+pub trait Inquiry: Send + Sync {
+    fn ask<'a>(&'a self, callers: &'a Callers) -> BoxFuture<'a, Verdict>;
+
+    /// Tells the other members whom to ask. The older cluster cannot call a member that has a new address.
+    fn introduce<'a>(&'a self, callers: &'a Callers) -> BoxFuture<'a, ()>;
 }
 
-impl SplitBrainStatus {
-    /// What the operator of a second cluster can do.
-    pub fn ways_out(&self) -> String {
-        let save = match self.mode {
-            NodeMode::Native => "vaultdb backup save",
-            NodeMode::Etcd => "etcdctl snapshot save",
-        };
-        let (reset, peers, force) =
-            (self.mode.how_to_reset(), self.mode.how_to_name_peers(), self.mode.how_to_force());
-        format!(
-            "To return the node to that cluster, save its keys with `{save}`, stop it, and {reset} and {peers}. \
-             To keep the new cluster, stop the node and {force}"
-        )
-    }
+pub enum Verdict {
+    NoChange,
+    Withdraw { cluster_id: String },
+    StartOver,
 }
 
 pub struct StandingWatch {
@@ -69,6 +51,7 @@ pub struct StandingWatch {
     started_empty: Option<Instant>,
     calls: ForeignCalls,
     pub callers: Callers,
+    inquiry: OnceLock<Box<dyn Inquiry>>,
     /// Is notified when the node is to give up its unused cluster.
     pub starts_over: Notify,
     remembered: RwLock<OtherClusters>,
@@ -86,6 +69,7 @@ impl StandingWatch {
             is_founder,
             calls: ForeignCalls::default(),
             callers: Callers::default(),
+            inquiry: OnceLock::new(),
             starts_over: Notify::new(),
             saving: Mutex::default(),
             current: watch::Sender::default(),
@@ -100,7 +84,7 @@ impl StandingWatch {
 
     pub async fn withdrawn(&self) {
         // The channel cannot be closed while `self` holds its sender.
-        let _ = self.current.subscribe().wait_for(|status| status.has_withdrawn).await;
+        let _ = self.current.subscribe().wait_for(|status| status.has_withdrawn()).await;
     }
 
     pub fn may_give_way(&self) -> bool {
@@ -114,9 +98,11 @@ impl StandingWatch {
 
     /// A second member would make the mistake permanent, so a single call is enough to refuse it for a while.
     pub fn check_admits(&self) -> Result<(), String> {
-        match self.find_first(&self.calls.recent(Instant::now())) {
-            Some(_) => Err("it has bootstrapped a second cluster, and admits nobody".into()),
-            None => Ok(()),
+        match self.judge(&self.calls.recent(Instant::now())) {
+            Standing::Undisputed | Standing::Called(_) => Ok(()),
+            Standing::Second(_) | Standing::Withdrawn(_) => {
+                Err("it has bootstrapped a second cluster, and admits nobody".into())
+            }
         }
     }
 
@@ -136,10 +122,10 @@ impl StandingWatch {
         self.callers.record(hello.and_then(|hello| hello.addr.as_deref()));
     }
 
-    /// Gives way to that cluster, also after a restart.
-    pub async fn withdraw(&self, cluster_id: String) {
-        self.remember(|known| (known.came_first, known.has_withdrawn) = (Some(cluster_id), true)).await;
-        self.update();
+    /// Without an inquiry, this node never gives way.
+    pub fn inquire_with(&self, inquiry: Box<dyn Inquiry>) {
+        self.inquiry.get_or_init(|| inquiry);
+        self.callers.news.notify_one();
     }
 
     /// The copy lacks the later votes of the original. So it must not start when that is out of reach, either.
@@ -149,27 +135,66 @@ impl StandingWatch {
 
     /// Runs for as long as consensus does.
     pub async fn run(self: Arc<Self>) {
+        let mut inquiry = std::pin::pin!(Fuse::terminated());
         loop {
-            self.context.tick(CHECK_INTERVAL).await;
+            let is_idle = inquiry.is_terminated();
+            let verdict = tokio::select! {
+                biased;
+                verdict = &mut inquiry => Some(verdict),
+                () = self.callers.news.notified(), if is_idle => None,
+                () = self.context.tick(CHECK_INTERVAL) => None,
+            };
+            match verdict {
+                Some(Verdict::StartOver) => return self.starts_over.notify_one(),
+                Some(Verdict::Withdraw { cluster_id }) => {
+                    self.remember(|known| (known.came_first, known.has_withdrawn) = (Some(cluster_id), true))
+                        .await;
+                }
+                Some(Verdict::NoChange) => continue,
+                None if is_idle => inquiry.set(self.inquire().fuse()),
+                None => {}
+            }
             self.update();
-            let standing = self.current();
-            let first = standing.called_by.as_ref().filter(|_| standing.is_second);
-            if let Some(cluster_id) = first.and_then(|caller| caller.cluster_id.clone()) {
-                self.remember(|known| known.came_first = Some(cluster_id)).await;
+            if let Standing::Second(ForeignCaller { cluster_id: Some(first), .. }) = &self.current().standing
+            {
+                self.remember(|known| known.came_first = Some(first.clone())).await;
             }
         }
     }
 
+    async fn inquire(&self) -> Verdict {
+        let Self { context, callers, .. } = self;
+        let Some(inquiry) = self.inquiry.get() else { return Verdict::NoChange };
+        if self.current().has_withdrawn() {
+            inquiry.introduce(callers).await;
+            context.tick(INTRODUCTION_INTERVAL).await;
+            return Verdict::NoChange;
+        }
+        // A member that has given way already is a sign, too.
+        let is_member =
+            |address: &String| context.membership().nodes().any(|(_, node)| node.addr.raft == *address);
+        let former_member = context.peers.other_cluster().map(|other| other.address).filter(is_member);
+        callers.record(former_member.as_deref());
+        if callers.recent().is_empty() || !self.may_give_way() {
+            return Verdict::NoChange;
+        }
+        let verdict = inquiry.ask(callers).await;
+        if matches!(verdict, Verdict::StartOver) {
+            log::warn!(
+                "this node belongs with {}: it gives up its own cluster, which is unused",
+                callers.recent().join(", ")
+            );
+            inquiry.introduce(callers).await;
+        }
+        verdict
+    }
+
     fn update(&self) {
-        let callers = self.calls.lasting(Instant::now());
-        let first = self.find_first(&callers);
-        let remembered = self.remembered.read();
+        let standing = self.judge(&self.calls.lasting(Instant::now()));
         let status = SplitBrainStatus {
             cluster_id: self.context.me.cluster_id.clone(),
-            replaces: remembered.replaces.clone(),
-            is_second: first.is_some(),
-            called_by: first.or(callers.into_iter().next()),
-            has_withdrawn: remembered.has_withdrawn,
+            replaces: self.remembered.read().replaces.clone(),
+            standing,
             other_peer: self.context.peers.other_cluster(),
             mode: self.context.mode,
         };
@@ -179,15 +204,21 @@ impl StandingWatch {
         }
     }
 
-    /// The cluster that clients mean, if that is not this node's.
-    fn find_first(&self, callers: &[ForeignCaller]) -> Option<ForeignCaller> {
+    fn judge(&self, callers: &[ForeignCaller]) -> Standing {
         let OtherClusters { came_first, has_withdrawn, .. } = self.remembered.read().clone();
         if has_withdrawn {
-            return Some(ForeignCaller { cluster_id: came_first, is_proven: true, came_first: true });
+            return Standing::Withdrawn(ForeignCaller {
+                cluster_id: came_first,
+                is_proven: true,
+                came_first: true,
+            });
         }
         let (is_lone_founder, is_empty) = (self.is_lone_founder(), is_empty(&self.context));
         let own = Own { is_lone_founder, is_empty, came_first: came_first.as_deref() };
-        callers.iter().find(|caller| own.is_second_to(caller)).cloned()
+        match callers.iter().find(|caller| own.is_second_to(caller)) {
+            Some(first) => Standing::Second(first.clone()),
+            None => callers.first().cloned().map_or(Standing::Undisputed, Standing::Called),
+        }
     }
 
     /// The next process may be called by nobody, or take the calls for stray ones.
@@ -206,10 +237,6 @@ impl StandingWatch {
         }
         *self.remembered.write() = new;
     }
-}
-
-pub fn is_empty(context: &Context) -> bool {
-    context.store.applied().revision <= EMPTY_REVISION
 }
 
 /// This node's cluster.
