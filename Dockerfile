@@ -30,14 +30,15 @@ ARG PROFILE=release
 ARG AUTHORITIES=
 WORKDIR /src
 COPY --from=skeleton /skeleton/ ./
-# The empty crates are removed again. They are newer than the real sources, so Cargo would take them for up to date.
 RUN if [ -z "$PREBUILT" ]; then \
         if [ "$PROFILE" = pgo ]; then PROFILE=release; fi && \
-        cargo build --profile "$PROFILE" --locked --bin vaultdb && \
-        cargo clean --profile "$PROFILE" --locked --workspace; \
+        cargo build --profile "$PROFILE" --locked --bin vaultdb; \
     fi
 COPY . .
-RUN if [ -z "$PREBUILT" ] && [ "$PROFILE" = pgo ]; then \
+# The empty crates are newer than the real sources, so Cargo would take them for up to date. `cargo clean --workspace` would also
+# remove dependencies that are named like one of our tests, such as `http`.
+RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + && \
+    if [ -z "$PREBUILT" ] && [ "$PROFILE" = pgo ]; then \
         rustup component add llvm-tools && scripts/build-pgo.sh && PREBUILT=target/pgo/vaultdb; \
     elif [ -z "$PREBUILT" ]; then \
         cargo build --profile "$PROFILE" --locked --bin vaultdb && PREBUILT="target/$PROFILE/vaultdb"; \
