@@ -14,9 +14,9 @@ use vaultdb_kv::{Histogram, HistogramSnapshot};
 use crate::route::{Flag, Route, Verb, ROUTES};
 
 /// Every status that handlers return. 0 stands for any other, so that a scrape shows that one is missing here.
-const STATUSES: [u16; 25] = [
-    200, 202, 304, 307, 400, 401, 403, 404, 405, 406, 408, 409, 410, 412, 413, 415, 421, 422, 424, 429, 500,
-    503, 504, 507, 0,
+const STATUSES: [u16; 26] = [
+    200, 202, 304, 307, 400, 401, 403, 404, 405, 406, 408, 409, 410, 412, 413, 415, 421, 422, 424, 429, 431,
+    500, 503, 504, 507, 0,
 ];
 
 #[derive(Debug, Default)]

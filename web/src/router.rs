@@ -30,13 +30,12 @@ use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    backup, change_log, copy, early_ack, events, faults, follow, health, history, key_history, leases, list,
-    locks, members, metrics, openapi, quotas, settings, tokens, undo, usage, users, watch,
+    ambiguity, backup, change_log, copy, early_ack, events, faults, follow, health, history, key_history,
+    leases, list, locks, members, metrics, openapi, quotas, settings, tokens, undo, usage, users, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
 use crate::request::known_parameters::Ignored;
-use crate::request::plus_sign;
 use crate::request::query::find_changed_since;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Media, Reply};
@@ -125,7 +124,7 @@ impl Router {
             guard.name_cluster(response.headers_mut());
         }
         ignored.name_in(response.headers_mut());
-        plus_sign::warn(route, http.uri().query(), response.headers_mut());
+        ambiguity::warn(route, http.uri().query(), response.headers_mut());
         if over_limit.is_some() || ends_connection(&http, &caller, response.status()) {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }

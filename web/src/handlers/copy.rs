@@ -8,11 +8,11 @@ use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::{version, IdempotencyKey, Key, KeyBounds, KeySet, Need};
 
 use crate::audit_log::{name_of_keys, note_names};
+use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Problem};
 use crate::request::history_query::ESCAPED;
 use crate::request::key_path::echo;
-use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::preconditions::Preconditions;
 use crate::request::query::{decode, find, find_flag, find_key};
 use crate::response::reply::Reply;

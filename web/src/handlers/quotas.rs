@@ -8,9 +8,9 @@ use vaultdb_kv::{Consistency, KeyBounds};
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
+use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
-use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::query::find_bytes;
 use crate::response::reply::Reply;
 use crate::route::Verb;

@@ -13,12 +13,12 @@ use vaultdb_kv::{
 };
 
 use crate::audit_log::{name_of_keys, note_names};
+use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::handlers::body::{read_body, BodyLimit, NO_BODY};
 use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
 use crate::problem::Problem;
 use crate::request::key_path::key_from_path;
 use crate::request::list_query::ListParams;
-use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::preconditions::Preconditions;
 use crate::request::query::{decode, find, Ack};
 use crate::request::txn_json::parse_txn;

@@ -18,11 +18,11 @@ use vaultdb_kv::{
 };
 
 use crate::audit_log::{name_of_keys, note_names};
+use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Effect, Problem};
 use crate::request::history_query::{HistoryParams, ESCAPED};
 use crate::request::key_path::echo;
-use crate::request::plus_sign::refuse_ambiguous;
 use crate::request::preconditions::refuse_preconditions;
 use crate::request::query::{find, find_key};
 use crate::response::reply::Reply;

@@ -6,8 +6,9 @@ use vaultdb_kv::{ListQuery, Revision, Search};
 
 use crate::problem::{Code, Problem};
 use crate::request::cursor::{BadCursor, Cursor};
-use crate::request::plus_sign::Readings;
-use crate::request::query::{decode, find_flag, pairs, parse_bool, parse_bytes, parse_revision, set_once};
+use crate::request::query::{
+    decode, find_flag, find_readings, pairs, parse_bool, parse_bytes, parse_revision, set_once,
+};
 
 /// An empty key, prefix or cursor counts as not given.
 #[derive(Debug, Default)]
@@ -62,7 +63,7 @@ impl ListParams {
     /// Also reads the parameters of a search.
     pub(crate) fn parse_search(query: Option<&str>) -> Result<Self, Problem> {
         let params = Self::parse(query)?;
-        let text = Readings::find(query, "text")?.filter(|text| !text.chosen.is_empty());
+        let text = find_readings(query, "text")?.filter(|text| !text.chosen.is_empty());
         if text.is_none() && params.cursor.is_none() {
             return Err(Problem::parameter("text", "is required and must not be empty"));
         }

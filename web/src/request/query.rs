@@ -185,6 +185,10 @@ pub(crate) fn find<T>(
     Ok(found)
 }
 
+pub(crate) fn find_readings(query: Option<&str>, name: &'static str) -> Result<Option<Readings>, Problem> {
+    find(query, name, |value| Readings::parse(name, value))
+}
+
 pub(crate) fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
     Ok(Readings::parse(name, value)?.chosen)
 }

@@ -315,7 +315,10 @@ fn errors_are_always_problems() {
         let answer = server.conn().call(method, &target, "", Some(body.as_bytes()));
         if target.contains('\u{e9}') {
             // No valid HTTP: see `unreadable`.
-            assert_eq!((answer.status, answer.body.len()), (400, 0));
+            assert_eq!(
+                (answer.status, answer.header("content-type")),
+                (400, Some("application/problem+json"))
+            );
             continue;
         }
         answer.check_common_headers();

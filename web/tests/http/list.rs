@@ -223,7 +223,8 @@ fn a_cursor_needs_its_view_only_after_a_compaction() {
     let kept: Vec<String> = (0..PAGED_LISTINGS_MAX).map(|_| cursor()).collect();
     wait_views(&server, PAGED_LISTINGS_MAX);
     server.get(&evicted).ok();
-    TestServer::start().get(&format!("{evicted}&timeout=20ms")).problem(503, "behind");
+    let (wanted, _) = *server.fake.reads.lock().unwrap().last().unwrap();
+    assert_eq!(wanted.min_revision, Some(2), "a node that is behind must wait");
 
     server.put("/v1/kv/later", "").ok();
     server.post("/v1/compact", r#"{"revision":3}"#).ok();
