@@ -254,7 +254,7 @@ impl Consensus {
         self.running.standing.withdrawn().await;
     }
 
-    /// Whether this node could find its cluster again if its data were damaged now.
+    /// Whether this node has saved the addresses that it needs after damage. A failed attempt counts, so that a full disk serves reads.
     pub fn has_saved_members(&self) -> bool {
         self.running.context.has_saved_members.load(Ordering::Relaxed)
     }

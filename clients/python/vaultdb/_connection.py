@@ -34,7 +34,7 @@ class Connection:
         self._has_more_chunks = False
         self._stays_open = False
         # A program need not close its client. At the exit, the socket stays open for handlers that still send a request.
-        weakref.finalize(self, link.close).atexit = False
+        weakref.finalize(self, link.close).atexit = False  # type: ignore[misc]  # The stubs lack this property.
 
     @classmethod
     async def open(cls, runtime: Runtime, endpoint: str, tls: ssl.SSLContext | None, seconds: float) -> "Connection":

@@ -1,7 +1,7 @@
 //! Decides whether the leader stays, and who succeeds it. It reads no clock and sends nothing.
 //!
-//! Invariant: a leader steps down by itself only for a voter that is fit to lead. So a fault that all nodes share causes no election,
-//! and leadership does not circle among nodes with different faults.
+//! Invariant: a leader that can serve steps down only for a voter that is fit to lead. One that cannot steps down only for one that
+//! can. So a fault that all nodes share causes no election, and leadership does not circle among nodes with different faults.
 
 use std::cmp::Reverse;
 
@@ -30,6 +30,7 @@ pub struct Facts {
     pub is_backing_off: bool,
     /// The leader has a fault, or is outranked.
     pub seeks_successor: bool,
+    pub is_log_hung: bool,
     pub is_commit_stalled: bool,
     /// A follower has not called since the previous check.
     pub has_silent_follower: bool,
@@ -55,6 +56,8 @@ pub enum Probe {
     CallBack,
     /// Asks the voters whether they are fit to lead.
     Offer,
+    /// Looks for any voter that works.
+    HungLog,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +100,7 @@ pub fn decide(facts: &Facts) -> Decision {
         (Probe::LargeMessages, facts.is_commit_stalled),
         (Probe::CallBack, facts.has_silent_follower),
         (Probe::Offer, facts.seeks_successor),
+        (Probe::HungLog, facts.is_log_hung),
     ];
     let probes: Vec<Probe> =
         suspicions.into_iter().filter_map(|(probe, is_due)| is_due.then_some(probe)).collect();

@@ -9,6 +9,17 @@ use tokio::time::{timeout, Instant};
 use crate::context::Context;
 use crate::write::backlog::Backlog;
 
+/// A log that has stood still for this many election timeouts hangs.
+const HUNG_TIMEOUTS: u32 = 16;
+
+/// What a leader asks of its successor.
+#[derive(Debug, Clone, Copy)]
+pub enum Demand {
+    Fit,
+    /// The leader can serve nobody, so even a slow or a full disk is better.
+    Working,
+}
+
 /// Why a node should not lead, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -47,19 +58,27 @@ pub fn faults(context: &Context, due: u64) -> Vec<Fault> {
     checks.into_iter().filter_map(|(fault, applies)| applies.then_some(fault)).collect()
 }
 
+pub fn is_log_hung(context: &Context) -> bool {
+    context.log_progress.standstill() > context.timing.vote_pause() * HUNG_TIMEOUTS
+}
+
 /// Tests a voter that is asked to take over. Returns its most urgent fault.
-pub async fn examine(context: &Context, backlog: &Backlog, due: u64) -> Result<(), Fault> {
-    let limit = context.timing.vote_pause();
-    if faults(context, due) == [Fault::ApplyStalled] {
+pub async fn examine(context: &Context, backlog: &Backlog, due: u64, demand: Demand) -> Result<(), Fault> {
+    let election_timeout = context.timing.vote_pause();
+    let (tolerated, sync_limit): (&[Fault], _) = match demand {
+        Demand::Fit => (&[], election_timeout),
+        // A log that passes is far from hung, so leadership does not move on for the same reason.
+        Demand::Working => (&[Fault::LogStalled, Fault::DiskFull], election_timeout * HUNG_TIMEOUTS / 2),
+    };
+    let find_fault = || faults(context, due).into_iter().find(|fault| !tolerated.contains(fault));
+    if find_fault() == Some(Fault::ApplyStalled) {
         // The entries, or the news of their commit, may be on their way.
-        drop(timeout(limit / 2, context.applied.clone().wait_for(|applied| *applied >= due)).await);
+        drop(timeout(sync_limit / 2, context.applied.clone().wait_for(|applied| *applied >= due)).await);
     }
-    if let Some(fault) = faults(context, due).first() {
-        return Err(*fault);
+    if let Some(fault) = find_fault() {
+        return Err(fault);
     }
     // An idle log shows no stall, and a leader with a stalled log may send no entries.
-    match timeout(limit, backlog.sync_log()).await {
-        Ok(true) => Ok(()),
-        Ok(false) | Err(_) => Err(Fault::LogStalled),
-    }
+    let syncs = !is_log_hung(context) && timeout(sync_limit, backlog.sync_log()).await == Ok(true);
+    syncs.then_some(()).ok_or(Fault::LogStalled)
 }

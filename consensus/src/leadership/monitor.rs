@@ -15,7 +15,7 @@ use vaultdb_storage::LogId;
 
 use super::backoff::Backoff;
 use super::decision::{blocking_full_voter, decide, Decision, Facts, Probe, Reason, Transfer};
-use super::fitness::{faults, Fault};
+use super::fitness::{faults, is_log_hung, Fault};
 use super::probation::Probation;
 use super::probes::{self, Outcome};
 use super::transfer::{begin_transfer, is_held, preferred_voters, recent_transfer};
@@ -162,7 +162,8 @@ impl Monitor {
     /// Why this leader seeks a successor.
     fn reasons(&self, context: &Context) -> Vec<Reason> {
         // Under load, a leader always trails its commits. It only has to make progress.
-        let due = self.current.applied + u64::from(self.checks_without_apply >= APPLY_CHECKS_MAX);
+        let is_overdue = self.checks_without_apply >= APPLY_CHECKS_MAX;
+        let due = if is_overdue { self.current.applied + 1 } else { 0 };
         let outranked = self.is_outranked(context).then_some(Reason::Outranked);
         faults(context, due).into_iter().map(Reason::Unfit).chain(outranked).collect()
     }
@@ -180,6 +181,7 @@ impl Monitor {
             is_transferring: recent_transfer(context) == Some(self.term),
             is_backing_off: self.age() < backoff.shortest_term(Instant::now()),
             seeks_successor: !reasons.is_empty(),
+            is_log_hung: is_log_hung(context),
             is_commit_stalled: self.checks_without_commit >= commit_checks_max
                 && !failpoint::is_on("stalled-leader-stays"),
             has_silent_follower: self
@@ -207,6 +209,7 @@ impl Monitor {
             Probe::Health => probes::ask_for_health(context).boxed(),
             Probe::LargeMessages => probes::test_large_messages(context).boxed(),
             Probe::CallBack => probes::test_calls(context, self.previous.calls.clone()).boxed(),
+            Probe::HungLog => probes::replace_hung_log(context).boxed(),
             Probe::Offer => {
                 let above = (reasons == [Reason::Outranked]).then(|| context.own_rank());
                 // A voter that has by now applied what was committed at the previous check keeps up.
@@ -229,11 +232,14 @@ impl Monitor {
                 Some(Transfer { reason: Reason::LargeMessagesLost, to: replacement? })
             }
             Outcome::Calls { replacement } => Some(Transfer { reason: Reason::Uncallable, to: replacement? }),
+            Outcome::HungLog { replacement } => {
+                Some(Transfer { reason: Reason::Unfit(Fault::LogStalled), to: replacement? })
+            }
             Outcome::Offer { asked, responses } => {
                 let fit = self.fit_voters(context, responses);
                 self.probation.choose(context.own_rank(), &fit, asked, |reason| match reason {
                     Reason::Outranked => backoff.priority_delay(Instant::now()),
-                    // No write succeeds meanwhile.
+                    // This one is urgent: writes stop once the queue of the log is full.
                     Reason::Unfit(Fault::LogStalled) => context.timing.vote_pause(),
                     _ => PROBATION,
                 })

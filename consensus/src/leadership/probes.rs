@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use vaultdb_kv::{failpoint, majority, NodeId};
 
 use super::decision::successors;
-use super::fitness::{examine, Fault};
+use super::fitness::{examine, is_log_hung, Demand, Fault};
 use super::transfer::{offer_to, voters_in_contact};
 use crate::context::Context;
 use crate::peer_status::exchange::health_of;
@@ -32,14 +32,17 @@ const LARGE_PROBE_MIN: Duration = Duration::from_secs(1);
 const ROUND_TRIPS_MAX: u32 = 10;
 /// A voter gets this many election timeouts for a response that needs a round trip of its own.
 const RELAY_TIMEOUTS_MAX: u64 = 2;
-/// A voter gets this many election timeouts to test its own large messages.
-const REPLACE_TIMEOUTS_MAX: u64 = 5;
+/// A voter gets this many election timeouts to test its own log and large messages.
+const REPLACE_TIMEOUTS_MAX: u64 = 12;
+/// A stall that all disks share ends on each of them within this time.
+const STALL_SPREAD_MAX: Duration = Duration::from_secs(1);
 
-/// What a probe has found. There is a `replacement` if the leader's network is impaired, and that voter's is not.
+/// What a probe has found. There is a `replacement` if the leader cannot serve, and that voter can.
 pub(super) enum Outcome {
     Health(Vec<(NodeId, Health)>),
     LargeMessages { have_passed: bool, replacement: Option<NodeId> },
     Calls { replacement: Option<NodeId> },
+    HungLog { replacement: Option<NodeId> },
     Offer { asked: Duration, responses: Vec<(NodeId, Option<Response>)> },
 }
 
@@ -75,6 +78,12 @@ pub(super) async fn test_large_messages(context: &Context) -> Outcome {
     Outcome::LargeMessages { have_passed, replacement }
 }
 
+pub(super) async fn replace_hung_log(context: &Context) -> Outcome {
+    let replacement = find_replacement(context).await;
+    tokio::time::sleep(STALL_SPREAD_MAX).await;
+    Outcome::HungLog { replacement: replacement.filter(|_| is_log_hung(context)) }
+}
+
 /// Sends nothing to followers that call anyway.
 pub(super) async fn test_calls(context: &Context, calls: BTreeMap<NodeId, u64>) -> Outcome {
     let is_impaired = most_cannot_call(context, &calls).await
@@ -98,7 +107,7 @@ async fn most_cannot_call(context: &Context, calls: &BTreeMap<NodeId, u64>) -> b
     failed.iter().filter(|has_failed| **has_failed).count() >= majority(calls.len())
 }
 
-/// The best successor whose large messages reach a majority without this node.
+/// The best successor whose storage works, and whose large messages reach a majority without this node.
 async fn find_replacement(context: &Context) -> Option<NodeId> {
     let limit_ms = context.timing.election_timeout_ms_max * REPLACE_TIMEOUTS_MAX;
     let (voters, committed) = voters_in_contact(context);
@@ -124,7 +133,7 @@ pub async fn call_back(context: &Context, leader: NodeId) -> Result<(), &'static
 /// Responds to [`Request::CanReplace`].
 pub async fn can_replace(context: &Context, backlog: &Backlog, leader: NodeId) -> Result<(), &'static str> {
     let committed = index_of(&context.raft.metrics().borrow_watched().local_committed);
-    examine(context, backlog, committed).await.map_err(Fault::describe)?;
+    examine(context, backlog, committed, Demand::Working).await.map_err(Fault::describe)?;
     let passes = |id| async move { id != leader && answers_large_probe(context, id).await };
     majority_passes(context, passes).await.then_some(()).ok_or("it does not reach a majority")
 }
@@ -136,7 +145,7 @@ pub async fn can_lead(context: &Context, backlog: &Backlog, offer: Offer) -> Res
         return Err("its priority is not higher");
     }
     if !failpoint::is_on("priority-without-health") {
-        examine(context, backlog, offer.committed).await.map_err(Fault::describe)?;
+        examine(context, backlog, offer.committed, Demand::Fit).await.map_err(Fault::describe)?;
     }
     let can_win = failpoint::is_on("priority-without-majority")
         || majority_passes(context, |id| answers_ping(context, id)).await;

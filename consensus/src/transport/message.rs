@@ -236,7 +236,7 @@ pub enum Request {
     Probe(Bytes),
     /// Answered with `Refused` if the caller is the receiver's leader, and does not answer its ping.
     CallBack,
-    /// Answered with `Done` if the receiver's large messages reach a majority without the caller.
+    /// Answered with `Done` if the receiver's storage works, and its large messages reach a majority without the caller.
     CanReplace,
     GetAlarms,
     GetReport(String),

@@ -289,6 +289,20 @@ fn a_node_that_withdraws_ends_its_streams_and_waiting_calls() {
 }
 
 #[test]
+fn a_command_does_not_outlast_the_cluster_of_its_lock() {
+    let mut cluster = Cluster::start_plan(&Plan::nodes(3));
+    found_second_cluster(&mut cluster);
+    let mut lock = vaultdb();
+    lock.env("VAULTDB_ENDPOINTS", format!("127.0.0.1:{}", cluster.port(0)));
+    lock.args(["lock", "job", "--ttl", "1h", "--", "sh", "-c", "echo started; sleep 60"]);
+    let mut holder = lock.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    BufReader::new(holder.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    [1, 2].into_iter().for_each(|node| cluster.restart(node));
+    let said = String::from_utf8(holder.wait_with_output().unwrap().stderr).unwrap();
+    assert!(said.contains("lost the lock") && said.contains("second cluster"), "{said}");
+}
+
+#[test]
 fn a_second_cluster_is_reported_until_its_node_joins_again() {
     if !can_run(&["python3"]) {
         return;

@@ -87,6 +87,8 @@ pub enum Trial {
     SharedStall,
     /// A slow sync fills the queue of the leader's log, and the next one hangs. Another node takes over.
     HungWithFullQueue,
+    /// The disk of the leader hangs, and all others are slow. Another node takes over.
+    HungAmongSlow,
     /// Each follower in turn applies nothing while the leader is asked to hand over. That follower is not chosen.
     StalledSuccessor,
     /// One follower is down, the other has a slow disk, and the leader's disk is full. There is no election.

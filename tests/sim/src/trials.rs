@@ -32,7 +32,9 @@ const RETURNS_MAX: usize = 4;
 const SLOW_FSYNC: Duration = Duration::from_millis(900);
 /// Just shorter than that.
 const TOLERATED_FSYNC: Duration = Duration::from_millis(450);
-const SHARED_STALLS: usize = 5;
+/// Just too long for a voter that is fit to lead.
+const UNFIT_FSYNC: Duration = Duration::from_millis(300);
+const SHARED_STALL_SECONDS: [u64; 6] = [3, 3, 3, 3, 5, 8];
 /// Long enough for a leader to test its network.
 const STALLING_FSYNC: Duration = Duration::from_secs(3);
 /// Until another node takes writes, as the manual promises.
@@ -64,6 +66,7 @@ impl Trials<'_> {
                 Trial::SharedStall => self.pause_shared_storage(&mut random).await,
                 Trial::HungWithFullQueue => self.hang_with_full_queue().await,
                 Trial::StalledSuccessor => self.hand_over_beside_stalled_stores().await,
+                Trial::HungAmongSlow => self.hang_among_slow_disks().await,
                 Trial::NobodyFit => self.impair_all_differently().await,
             }
         }
@@ -181,12 +184,9 @@ impl Trials<'_> {
     }
 
     async fn pause_shared_storage(&self, random: &mut Random) {
-        for _ in 0..SHARED_STALLS {
-            let stall = stall_all_disks(self.cluster, STALLING_FSYNC, random);
-            tokio::join!(
-                stall,
-                self.expect_no_election(STALLING_FSYNC + OUTAGE, "all disks have paused together")
-            );
+        for lasts in SHARED_STALL_SECONDS.map(Duration::from_secs) {
+            let stall = stall_all_disks(self.cluster, lasts, random);
+            tokio::join!(stall, self.expect_no_election(lasts + OUTAGE, "all disks have paused together"));
         }
     }
 
@@ -204,6 +204,19 @@ impl Trials<'_> {
         self.wait_for_leader(&self.others(&[leader]), FAILOVER_MAX, "whose disk works").await;
         slow_down(None);
         sleep(3 * FAILOVER_MAX).await;
+    }
+
+    async fn hang_among_slow_disks(&self) {
+        let leader = self.wait_for_regular_leader(&self.all()).await;
+        for node in self.all() {
+            let fsync = if node == leader { 4 * FAILOVER_MAX } else { UNFIT_FSYNC };
+            self.cluster.with(node, |node| node.slow_disk(Some(fsync)));
+        }
+        self.wait_for_leader(&self.others(&[leader]), 3 * FAILOVER_MAX, "with a slow disk").await;
+        for node in self.all() {
+            self.cluster.with(node, |node| node.slow_disk(None));
+        }
+        sleep(4 * FAILOVER_MAX).await;
     }
 
     async fn hand_over_beside_stalled_stores(&self) {
