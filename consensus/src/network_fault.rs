@@ -32,6 +32,10 @@ impl NetworkFault {
         self.last.lock().filter(|last| now - last.at < RESIGNATION_KEPT).map(|last| last.reason)
     }
 
+    pub fn has_ever_resigned(&self) -> bool {
+        self.last.lock().is_some()
+    }
+
     pub fn note_call_of_leader(&self, has_failed: bool, now: Instant) {
         *self.failed_call.lock() = has_failed.then_some(now);
     }

@@ -119,9 +119,6 @@ class Renewed(Generic[AnyEvent]):
                 # A holder who may no longer read its key would not notice that it is deleted. Its rights may be in the middle of a change.
                 if error.code == "forbidden" and time.monotonic() >= allowed + self._ttl * _LOST_AT:
                     self._lose()
-                # A cluster that has withdrawn protects no lock, not even until the end of its TTL.
-                if error.code == "wrong_cluster":
-                    self._lose()
                 nodes.ask_last()
                 pause = BACKOFF_SECONDS
 

@@ -1,7 +1,7 @@
 //! Decides whether the leader stays, and who succeeds it. It reads no clock and sends nothing.
 //!
-//! Invariant: a leader that can serve steps down only for a voter that is fit to lead. One that cannot steps down only for one that
-//! can. So a fault that all nodes share causes no election, and leadership does not circle among nodes with different faults.
+//! Invariant: a leader steps down only for a voter that is fit to lead. Only if its log hangs or its network fails, any voter that works
+//! will do. So a fault that all nodes share causes no election, and leadership does not circle among nodes with different faults.
 
 use std::cmp::Reverse;
 

@@ -16,7 +16,7 @@ const HUNG_TIMEOUTS: u32 = 16;
 #[derive(Debug, Clone, Copy)]
 pub enum Demand {
     Fit,
-    /// The leader can serve nobody, so even a slow or a full disk is better.
+    /// The leader's log hangs or its network fails, so even a slow or a full disk is better.
     Working,
 }
 

@@ -209,7 +209,7 @@ impl Monitor {
             Probe::Health => probes::ask_for_health(context).boxed(),
             Probe::LargeMessages => probes::test_large_messages(context).boxed(),
             Probe::CallBack => probes::test_calls(context, self.previous.calls.clone()).boxed(),
-            Probe::HungLog => probes::replace_hung_log(context).boxed(),
+            Probe::HungLog => probes::test_hung_log(context).boxed(),
             Probe::Offer => {
                 let above = (reasons == [Reason::Outranked]).then(|| context.own_rank());
                 // A voter that has by now applied what was committed at the previous check keeps up.

@@ -78,7 +78,7 @@ pub(super) async fn test_large_messages(context: &Context) -> Outcome {
     Outcome::LargeMessages { have_passed, replacement }
 }
 
-pub(super) async fn replace_hung_log(context: &Context) -> Outcome {
+pub(super) async fn test_hung_log(context: &Context) -> Outcome {
     let replacement = find_replacement(context).await;
     tokio::time::sleep(STALL_SPREAD_MAX).await;
     Outcome::HungLog { replacement: replacement.filter(|_| is_log_hung(context)) }
@@ -147,8 +147,16 @@ pub async fn can_lead(context: &Context, backlog: &Backlog, offer: Offer) -> Res
     if !failpoint::is_on("priority-without-health") {
         examine(context, backlog, offer.committed, Demand::Fit).await.map_err(Fault::describe)?;
     }
-    let can_win = failpoint::is_on("priority-without-majority")
-        || majority_passes(context, |id| answers_ping(context, id)).await;
+    // The fault of the network may still be there, and pings would not show it.
+    let is_suspect = context.network_fault.has_ever_resigned();
+    let reaches = |id| async move {
+        if is_suspect {
+            answers_large_probe(context, id).await
+        } else {
+            answers_ping(context, id).await
+        }
+    };
+    let can_win = failpoint::is_on("priority-without-majority") || majority_passes(context, reaches).await;
     can_win.then_some(()).ok_or("it does not reach a majority")
 }
 

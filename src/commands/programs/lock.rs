@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{sleep, sleep_until, timeout_at, Instant};
-use vaultdb_client::{Cluster, ErrorKind, Expiry, Lock, RequestError, WatchOptions};
+use vaultdb_client::{Cluster, Expiry, Lock, RequestError, WatchOptions};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::Key;
 
@@ -27,8 +27,6 @@ const KILL_AT: f64 = 0.9;
 /// Between SIGTERM and SIGKILL. It is short, because the next holder may already run if the lock was taken away.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Behind a balancer, a single refusal may come from a stray node.
-const WRONG_CLUSTER_MAX: Duration = Duration::from_secs(1);
 /// As in timeout(1), these are codes that commands rarely use.
 const EXIT_LOCKED: i32 = 124;
 const EXIT_LOST: i32 = 125;
@@ -118,12 +116,6 @@ struct Holder<'a> {
     renewed: Cell<Instant>,
 }
 
-/// A cluster that has withdrawn or was replaced protects no lock, not even until the end of its TTL.
-fn is_cluster_gone(error: &RequestError) -> bool {
-    let is_refusal = |kind: &ErrorKind| matches!(kind, ErrorKind::Status { code: Some(code), .. } if code == "wrong_cluster");
-    error.failures.iter().all(|failure| is_refusal(&failure.kind))
-}
-
 impl Holder<'_> {
     async fn run_command(&self) -> Result<(), Failure> {
         // From here on, a signal releases the lock instead of leaving it to its TTL.
@@ -191,14 +183,12 @@ impl Holder<'_> {
     /// If the cluster stays unreachable, the renewals fail too, which ends these retries. A holder who may no longer read its key
     /// would not notice that it is deleted, so it gives up, unless its rights return soon.
     async fn key_lost(&self) -> String {
-        let mut refused_since = None;
-        while let Err(error) = self.watch_key(&mut refused_since).await {
-            let patience = match error.code() {
-                Some("forbidden") => Some(self.args.ttl.mul_f64(TERMINATE_AT - RENEW_AT)),
-                _ => is_cluster_gone(&error).then_some(WRONG_CLUSTER_MAX),
-            };
-            if patience
-                .is_some_and(|patience| refused_since.get_or_insert_with(Instant::now).elapsed() >= patience)
+        let mut forbidden_since = None;
+        while let Err(error) = self.watch_key(&mut forbidden_since).await {
+            let has_lasted =
+                |since: &mut Instant| since.elapsed() >= self.args.ttl.mul_f64(TERMINATE_AT - RENEW_AT);
+            if error.code() == Some("forbidden")
+                && has_lasted(forbidden_since.get_or_insert_with(Instant::now))
             {
                 return format!("its key can no longer be read: {error}");
             }
@@ -207,10 +197,10 @@ impl Holder<'_> {
         "its key was deleted".into()
     }
 
-    async fn watch_key(&self, refused_since: &mut Option<Instant>) -> Result<(), RequestError> {
+    async fn watch_key(&self, forbidden_since: &mut Option<Instant>) -> Result<(), RequestError> {
         let key = [self.args.name.as_bytes(), format!("/{}", self.lock.lease).as_bytes()].concat();
         let mut watch = self.cluster.watch_key(&key, WatchOptions::default()).await?;
-        *refused_since = None;
+        *forbidden_since = None;
         while self.cluster.get(&key).await?.is_some_and(|found| found.created == self.lock.fence) {
             watch.next().await?;
         }

@@ -89,6 +89,8 @@ pub enum Trial {
     HungWithFullQueue,
     /// The disk of the leader hangs, and all others are slow. Another node takes over.
     HungAmongSlow,
+    /// The leader loses large packets, and all other disks become slow. Leadership moves once.
+    LossyAmongSlow,
     /// Each follower in turn applies nothing while the leader is asked to hand over. That follower is not chosen.
     StalledSuccessor,
     /// One follower is down, the other has a slow disk, and the leader's disk is full. There is no election.

@@ -67,6 +67,7 @@ impl Trials<'_> {
                 Trial::HungWithFullQueue => self.hang_with_full_queue().await,
                 Trial::StalledSuccessor => self.hand_over_beside_stalled_stores().await,
                 Trial::HungAmongSlow => self.hang_among_slow_disks().await,
+                Trial::LossyAmongSlow => self.lose_packets_among_slow_disks().await,
                 Trial::NobodyFit => self.impair_all_differently().await,
             }
         }
@@ -217,6 +218,21 @@ impl Trials<'_> {
             self.cluster.with(node, |node| node.slow_disk(None));
         }
         sleep(4 * FAILOVER_MAX).await;
+    }
+
+    async fn lose_packets_among_slow_disks(&self) {
+        let cluster = self.cluster;
+        let lossy = self.wait_for_regular_leader(&self.all()).await;
+        let others = self.others(&[lossy]);
+        let slow_down =
+            |fsync| others.iter().for_each(|node| cluster.with(*node, |node| node.slow_disk(fsync)));
+        cluster.network.impair(&cluster.addr(lossy), Some(Impairment::LosesLarge));
+        self.wait_for_leader(&others, 2 * LARGE_LOSS_MAX, "with an intact network").await;
+        slow_down(Some(2 * SLOW_FSYNC));
+        self.expect_no_election(4 * WATCHED, "the only fast disk is behind an impaired network").await;
+        slow_down(None);
+        cluster.network.impair(&cluster.addr(lossy), None);
+        sleep(WATCHED).await;
     }
 
     async fn hand_over_beside_stalled_stores(&self) {
