@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::HttpRequest;
-use vaultdb_actors::{standing, SplitBrainStatus, WorkerHandle, SECOND_CLUSTER};
+use vaultdb_actors::{has_withdrawn, leases, standing, SplitBrainStatus, WorkerHandle, SECOND_CLUSTER};
 
 use crate::problem::{Code, Problem};
 use crate::route::{Flag, Route};
@@ -56,4 +56,17 @@ impl ClusterGuard {
             }
         }
     }
+}
+
+/// Tells a holder that its lease has ended, if the cluster that granted it has withdrawn. After a mere refusal, the holder would
+/// go on until the end of its TTL, beside a holder in the first cluster.
+pub(crate) fn refuse_withdrawn_lease(node: &WorkerHandle, route: Route, raw_id: &str) -> Result<(), Problem> {
+    let is_own = || raw_id.parse().is_ok_and(|id| leases::find_stale(node, id).is_some());
+    if route == Route::KeepAlive && has_withdrawn(node) && is_own() {
+        return Err(Problem::new(
+            Code::LeaseNotFound,
+            format!("the lease has ended, because {SECOND_CLUSTER}"),
+        ));
+    }
+    Ok(())
 }

@@ -22,7 +22,7 @@ use vaultdb_kv::Overload;
 use crate::access_control::{authenticate, authorize, caller_of, end_with_token};
 use crate::audit_log::Audited;
 use crate::browser_guard::refuse_foreign;
-use crate::cluster_guard::ClusterGuard;
+use crate::cluster_guard::{refuse_withdrawn_lease, ClusterGuard};
 use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::dashboard::{node_report, page};
@@ -92,7 +92,8 @@ impl Router {
                 let signed_in =
                     authenticate(&self.worker, &http, &mut caller, (route, verb, access), started).await;
                 audited.who = Some(caller.clone());
-                // Comes first: another cluster does not know the token either, and a 401 ends a client's search.
+                // These come first: another cluster does not know the token either, and a 401 ends a client's search.
+                refuse_withdrawn_lease(&self.worker.node, route, raw_key)?;
                 cluster_guard.as_ref().map_or(Ok(()), ClusterGuard::check)?;
                 signed_in?;
                 authorize(&self.worker, &caller, access, raw_key)?;
@@ -101,17 +102,15 @@ impl Router {
             };
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
             let call = Call { http: &http, route, verb, raw_key, started, caller: &caller };
-            match verb.is_read() {
-                true => {
-                    // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
-                    drop(payload);
-                    match self.wait_and_read(call).await {
-                        // It reveals nothing, and its time may be up.
-                        Err(problem) if problem.code.status().is_server_error() => Err(problem),
-                        answer => call.recheck_token(&self.worker).await.and(answer),
-                    }
-                }
-                false => self.change(call, payload).await,
+            if !verb.is_read() {
+                return self.change(call, payload).await;
+            }
+            // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
+            drop(payload);
+            match self.wait_and_read(call).await {
+                // It reveals nothing, and its time may be up.
+                Err(problem) if problem.code.status().is_server_error() => Err(problem),
+                answer => call.recheck_token(&self.worker).await.and(answer),
             }
         };
         // Unwind safety: a panic leaves nothing half changed that outlives the request. Permits are released on

@@ -192,6 +192,12 @@ impl Holder<'_> {
             {
                 return format!("its key can no longer be read: {error}");
             }
+            // The cluster may have withdrawn, which ends its leases. The next regular renewal could be far off.
+            if error.code() == Some("wrong_cluster") {
+                if let Err(reason) = self.renew().await {
+                    return reason;
+                }
+            }
             sleep(RETRY_PAUSE).await;
         }
         "its key was deleted".into()

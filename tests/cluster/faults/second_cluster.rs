@@ -299,7 +299,9 @@ fn a_command_does_not_outlast_the_cluster_of_its_lock() {
     BufReader::new(holder.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     [1, 2].into_iter().for_each(|node| cluster.restart(node));
     let said = String::from_utf8(holder.wait_with_output().unwrap().stderr).unwrap();
-    assert!(said.contains("lost the lock") && said.contains("second cluster"), "{said}");
+    let of_another_cluster = cluster.ask(0, &Request::post("/v1/leases/1234567890abcdef/keepalive", ""));
+    assert_eq!(of_another_cluster.code(), "wrong_cluster");
+    assert!(said.contains("lost the lock job: its lease has ended"), "{said}");
 }
 
 #[test]

@@ -328,7 +328,7 @@ fn errors_are_always_problems() {
         failed += 1;
         let json = answer.json();
         let problem = answer.problem(answer.status, json["code"].as_str().unwrap());
-        let is_write = !matches!(answer.status, 404 | 405) && method != "GET";
+        let is_write = !matches!(answer.status, 404 | 405) && !matches!(method, "GET" | "OPTIONS");
         assert_eq!(problem.get("applied").is_some(), is_write, "{method} {target}: {problem}");
     }
     assert!(failed > 500, "only {failed} failed");
