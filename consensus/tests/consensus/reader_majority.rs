@@ -97,11 +97,15 @@ async fn with_three_voters_a_read_is_one_request() {
     const BYTES_MAX: u64 = 50;
     let cluster = start(3).await;
     let total = || (0..3).map(|node| sent_bytes(&cluster, node)).sum::<u64>();
-    let before = total();
+    let (before, began) = (total(), std::time::Instant::now());
     for _ in 0..READS {
         expect(&cluster, READER, "old").await;
     }
-    let bytes = (total() - before) / READS;
+    let after = total();
+    // Heartbeats and the status of peers grow with the time that the reads take, so they are counted for as long again.
+    tokio::time::sleep(began.elapsed()).await;
+    let background = total() - after;
+    let bytes = (after - before).saturating_sub(background) / READS;
     assert!(bytes < BYTES_MAX, "{bytes} bytes for each read");
     cluster.stop().await;
 }
