@@ -32,6 +32,7 @@ impl NetworkFault {
         self.last.lock().filter(|last| now - last.at < RESIGNATION_KEPT).map(|last| last.reason)
     }
 
+    /// Only resignations of this process count.
     pub fn has_ever_resigned(&self) -> bool {
         self.last.lock().is_some()
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::HttpRequest;
-use vaultdb_actors::{has_withdrawn, leases, standing, SplitBrainStatus, WorkerHandle, SECOND_CLUSTER};
+use vaultdb_actors::{leases, standing, SplitBrainStatus, WorkerHandle, SECOND_CLUSTER};
 
 use crate::problem::{Code, Problem};
 use crate::route::{Flag, Route};
@@ -60,9 +60,20 @@ impl ClusterGuard {
 
 /// Tells a holder that its lease has ended, if the cluster that granted it has withdrawn. After a mere refusal, the holder would
 /// go on until the end of its TTL, beside a holder in the first cluster.
-pub(crate) fn refuse_withdrawn_lease(node: &WorkerHandle, route: Route, raw_id: &str) -> Result<(), Problem> {
-    let is_own = || raw_id.parse().is_ok_and(|id| leases::find_stale(node, id).is_some());
-    if route == Route::KeepAlive && has_withdrawn(node) && is_own() {
+pub(crate) fn refuse_withdrawn_lease(
+    node: &WorkerHandle,
+    http: &HttpRequest,
+    route: Route,
+    raw_id: &str,
+) -> Result<(), Problem> {
+    if route != Route::KeepAlive {
+        return Ok(());
+    }
+    let Some(own) = standing(node).filter(|standing| standing.has_withdrawn()) else { return Ok(()) };
+    // Clients of etcd may choose the id of a lease, so both clusters can have the same one.
+    let is_meant =
+        http.headers().get(VAULT_CLUSTER).is_none_or(|meant| meant == ANY || *meant == own.cluster_id);
+    if is_meant && raw_id.parse().is_ok_and(|id| leases::find_stale(node, id).is_some()) {
         return Err(Problem::new(
             Code::LeaseNotFound,
             format!("the lease has ended, because {SECOND_CLUSTER}"),

@@ -93,7 +93,7 @@ impl Router {
                     authenticate(&self.worker, &http, &mut caller, (route, verb, access), started).await;
                 audited.who = Some(caller.clone());
                 // These come first: another cluster does not know the token either, and a 401 ends a client's search.
-                refuse_withdrawn_lease(&self.worker.node, route, raw_key)?;
+                refuse_withdrawn_lease(&self.worker.node, &http, route, raw_key)?;
                 cluster_guard.as_ref().map_or(Ok(()), ClusterGuard::check)?;
                 signed_in?;
                 authorize(&self.worker, &caller, access, raw_key)?;

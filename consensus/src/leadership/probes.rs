@@ -133,7 +133,9 @@ pub async fn call_back(context: &Context, leader: NodeId) -> Result<(), &'static
 /// Responds to [`Request::CanReplace`].
 pub async fn can_replace(context: &Context, backlog: &Backlog, leader: NodeId) -> Result<(), &'static str> {
     let committed = index_of(&context.raft.metrics().borrow_watched().local_committed);
-    examine(context, backlog, committed, Demand::Working).await.map_err(Fault::describe)?;
+    if !failpoint::is_on("resignation-untested") {
+        examine(context, backlog, committed, Demand::Working).await.map_err(Fault::describe)?;
+    }
     let passes = |id| async move { id != leader && answers_large_probe(context, id).await };
     majority_passes(context, passes).await.then_some(()).ok_or("it does not reach a majority")
 }
