@@ -119,14 +119,15 @@ async fn find_replacement(context: &Context) -> Option<NodeId> {
     None
 }
 
-/// Responds to [`Request::CallBack`].
-pub async fn call_back(context: &Context, leader: NodeId) -> Result<(), &'static str> {
-    if context.leadership().leader.as_ref().is_none_or(|known| known.id != leader) {
+/// Responds to [`Request::CallBack`]. Only the leader is told of a failure, because a deposed one would resign for it.
+pub async fn call_back(context: &Context, caller: NodeId) -> Result<(), &'static str> {
+    let leads = || context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller);
+    let has_led = leads();
+    let answer = context.call_peer(caller, Request::Ping, context.timing.election_timeout_ms_max).await;
+    if !has_led {
         return Ok(());
     }
-    let answer = context.call_peer(leader, Request::Ping, context.timing.election_timeout_ms_max).await;
-    let still_leads = context.leadership().leader.as_ref().is_some_and(|known| known.id == leader);
-    context.network_fault.note_call_of_leader(answer.is_none() && still_leads, Instant::now());
+    context.network_fault.note_call_of_leader(answer.is_none() && leads(), Instant::now());
     answer.map(drop).ok_or("it cannot call the leader")
 }
 
@@ -153,7 +154,7 @@ pub async fn can_lead(context: &Context, backlog: &Backlog, offer: Offer) -> Res
     let is_suspect = context.network_fault.has_ever_resigned();
     let reaches = |id| async move {
         if is_suspect {
-            answers_large_probe(context, id).await
+            calls_back(context, id).await && answers_large_probe(context, id).await
         } else {
             answers_ping(context, id).await
         }
@@ -179,6 +180,12 @@ async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl
         passed.extend(result);
     }
     true
+}
+
+async fn calls_back(context: &Context, peer: NodeId) -> bool {
+    let calls = context.peers.calls(peer);
+    context.call_peer(peer, Request::CallBack, context.timing.election_timeout_ms_max).await;
+    context.peers.calls(peer) > calls
 }
 
 async fn answers_ping(context: &Context, peer: NodeId) -> bool {

@@ -152,11 +152,14 @@ pub(super) fn voters_in_contact(context: &Context) -> (Vec<Voter>, u64) {
 /// From here on, this node accepts no writes in its term.
 pub(super) async fn begin_transfer(context: &Context, target: NodeId) -> Result<(), AdminError> {
     assert_ne!(target, context.me.id, "a leader transfers leadership to itself");
-    *context.last_transfer.lock() = Some((context.leadership().term, tokio::time::Instant::now()));
-    // This comes first, because the caller may be cancelled at any await.
-    let (raft, limit) = (context.raft.clone(), context.timing.election_timeout_max());
-    let set_heartbeats = move |are_on| raft.runtime_config().heartbeat(are_on);
-    spawn_on(&context.runtime, ensure_election(set_heartbeats, context.leadership.subscribe(), limit));
+    let term = context.leadership().term;
+    let earlier = context.last_transfer.lock().replace((term, tokio::time::Instant::now()));
+    // This comes first, because the caller may be cancelled at any await. One such task serves the whole term.
+    if earlier.is_none_or(|(earlier_term, _)| earlier_term != term) {
+        let (raft, limit) = (context.raft.clone(), context.timing.election_timeout_max());
+        let set_heartbeats = move |are_on| raft.runtime_config().heartbeat(are_on);
+        spawn_on(&context.runtime, ensure_election(set_heartbeats, context.leadership.subscribe(), limit));
+    }
     context.raft.trigger().transfer_leader(target).await.map_err(|_| AdminError::Unavailable)
 }
 

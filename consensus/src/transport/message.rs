@@ -234,7 +234,7 @@ pub enum Request {
     },
     /// A ping that needs large packets.
     Probe(Bytes),
-    /// Answered with `Refused` if the caller is the receiver's leader, and does not answer its ping.
+    /// The receiver pings the caller. It answers with `Refused` if that is its leader, and does not respond.
     CallBack,
     /// Answered with `Done` if the receiver's storage works, and its large messages reach a majority without the caller.
     CanReplace,

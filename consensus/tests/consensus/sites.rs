@@ -74,6 +74,21 @@ async fn leadership_does_not_return_to_a_full_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_does_not_return_to_a_node_that_most_cannot_call() {
+    let site = |name: &str| Site { leader_priority: name["node".len()..].parse().unwrap(), ..Site::default() };
+    let cluster = Cluster::start_with(5, Plan { site, ..Plan::default() }).await;
+    wait_until_leads(&cluster, 4).await;
+    (0..3).for_each(|node| cluster.block_calls(node, 4));
+    wait_until_leads(&cluster, 3).await;
+    let has_forgotten = || cluster.nodes[4].status().network_fault.is_none().then_some(());
+    eventually("the resignation has expired", has_forgotten).await;
+    assert_keeps_leading(&cluster, 3).await;
+    cluster.heal();
+    wait_until_leads(&cluster, 4).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disks_that_fill_together_cause_no_election() {
     let timing = Timing {
         heartbeat_interval_ms: 50,

@@ -347,6 +347,10 @@ impl Cluster {
         }
     }
 
+    pub fn block_calls(&self, from: usize, to: usize) {
+        self.pipes.block_calls(&self.addr(from), &self.addr(to));
+    }
+
     /// Holds back all messages from one node to another, in this direction only.
     pub fn mute(&self, from: usize, to: usize) {
         self.pipes.mute(&self.addr(from), &self.addr(to));

@@ -15,6 +15,7 @@ use vaultdb_consensus::transport::{Accept, Connection, Dial};
 /// Bytes that fit into a pipe.
 const PIPE_BYTES: usize = 1 << 20;
 
+/// The node that dials, and the one that it calls.
 type Edge = (String, String);
 
 #[derive(Default)]
@@ -31,12 +32,8 @@ pub struct Pipes {
     changed: watch::Sender<u64>,
 }
 
-fn edge(a: &str, b: &str) -> Edge {
-    if a < b {
-        (a.to_owned(), b.to_owned())
-    } else {
-        (b.to_owned(), a.to_owned())
-    }
+fn edge(from: &str, to: &str) -> Edge {
+    (from.to_owned(), to.to_owned())
 }
 
 impl Pipes {
@@ -45,7 +42,13 @@ impl Pipes {
     }
 
     pub fn cut(&self, a: &str, b: &str) {
-        self.state.lock().unwrap().cut.insert(edge(a, b));
+        self.state.lock().unwrap().cut.extend([edge(a, b), edge(b, a)]);
+        self.changed.send_modify(|n| *n += 1);
+    }
+
+    /// Cuts only the connections that `from` dials, as a firewall does.
+    pub fn block_calls(&self, from: &str, to: &str) {
+        self.state.lock().unwrap().cut.insert(edge(from, to));
         self.changed.send_modify(|n| *n += 1);
     }
 
