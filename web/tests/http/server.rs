@@ -178,7 +178,8 @@ impl TestServer {
             let stores = events.iter().filter(|event| event.component == "store");
             stores.filter(|event| event.what == EventKind::Started).count() == WORKERS + 1
         });
-        until("the node is ready", || self.conn().call("GET", "/readyz", "", None).status == 200);
+        // Some tests set a timeout for heads that a handshake on a busy machine exceeds.
+        until("the node is ready", || self.conn().status_of("/readyz").is_ok_and(|status| status == 200));
     }
 
     /// Runs a job on a thread that has access to the node.

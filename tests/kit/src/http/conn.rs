@@ -59,6 +59,13 @@ impl Conn {
             self.read_exactly(response.header("content-length").unwrap().parse().unwrap()).unwrap();
     }
 
+    /// For a server that may close the connection first.
+    pub fn status_of(&mut self, target: &str) -> io::Result<u16> {
+        let head = encode_head("GET", target, &self.token, None, "");
+        self.write_all(head.as_bytes())?;
+        Ok(self.read_head()?.status)
+    }
+
     pub fn call(&mut self, method: &str, target: &str, head: &str, body: Option<&[u8]>) -> Response {
         self.send(method, target, head, body);
         self.read(method == "HEAD")
