@@ -141,9 +141,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /etc/vaultdb, readOnly: true}
+            - {name: vaultdb-tmp, mountPath: /tmp}
       volumes:
         - name: secret
           secret: {secretName: vaultdb, defaultMode: 0440}
+        # Commands such as `vaultdb undo` need temporary files, and the root is read-only.
+        - name: vaultdb-tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data
