@@ -119,12 +119,16 @@ async fn find_replacement(context: &Context) -> Option<NodeId> {
     None
 }
 
-/// Responds to [`Request::CallBack`]. Only the leader is told of a failure, because a deposed one would resign for it.
+/// Responds to [`Request::CallBack`]. Only the leader gets a refusal, because a deposed one would resign for it. Any other caller
+/// learns of a failure by its time limit.
 pub async fn call_back(context: &Context, caller: NodeId) -> Result<(), &'static str> {
     let leads = || context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller);
-    let has_led = leads();
+    let is_from_leader = leads();
     let answer = context.call_peer(caller, Request::Ping, context.timing.election_timeout_ms_max).await;
-    if !has_led {
+    if !is_from_leader {
+        if answer.is_none() {
+            tokio::time::sleep(context.timing.election_timeout_max()).await;
+        }
         return Ok(());
     }
     context.network_fault.note_call_of_leader(answer.is_none() && leads(), Instant::now());
@@ -154,7 +158,7 @@ pub async fn can_lead(context: &Context, backlog: &Backlog, offer: Offer) -> Res
     let is_suspect = context.network_fault.has_ever_resigned();
     let reaches = |id| async move {
         if is_suspect {
-            calls_back(context, id).await && answers_large_probe(context, id).await
+            reaches_this_node(context, id).await && answers_large_probe(context, id).await
         } else {
             answers_ping(context, id).await
         }
@@ -182,10 +186,10 @@ async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl
     true
 }
 
-async fn calls_back(context: &Context, peer: NodeId) -> bool {
-    let calls = context.peers.calls(peer);
-    context.call_peer(peer, Request::CallBack, context.timing.election_timeout_ms_max).await;
-    context.peers.calls(peer) > calls
+/// A peer of release 0.7.0 tests only its leader, so it always passes.
+async fn reaches_this_node(context: &Context, peer: NodeId) -> bool {
+    context.call_peer(peer, Request::CallBack, context.timing.election_timeout_ms_max).await
+        == Some(Response::Done)
 }
 
 async fn answers_ping(context: &Context, peer: NodeId) -> bool {

@@ -152,7 +152,11 @@ pub(super) fn voters_in_contact(context: &Context) -> (Vec<Voter>, u64) {
 /// From here on, this node accepts no writes in its term.
 pub(super) async fn begin_transfer(context: &Context, target: NodeId) -> Result<(), AdminError> {
     assert_ne!(target, context.me.id, "a leader transfers leadership to itself");
-    let term = context.leadership().term;
+    let Leadership { term, is_local, .. } = *context.leadership();
+    if !is_local {
+        // openraft would ignore the request, and this node may still win the term.
+        return Ok(());
+    }
     let earlier = context.last_transfer.lock().replace((term, tokio::time::Instant::now()));
     // This comes first, because the caller may be cancelled at any await. One such task serves the whole term.
     if earlier.is_none_or(|(earlier_term, _)| earlier_term != term) {
