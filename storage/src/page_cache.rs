@@ -21,6 +21,14 @@ pub(crate) enum IoMode {
     Direct,
 }
 
+/// The bytes of a write. They are produced right in the buffer that the disk reads, which saves a copy.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'f> {
+    pub(crate) bytes: usize,
+    /// Sets all bytes of the part that begins at an offset. That is a multiple of the size of a page.
+    pub(crate) fill: &'f dyn Fn(usize, &mut [u8]),
+}
+
 /// Appends to one file in whole pages, as direct I/O requires.
 ///
 /// Invariant: the disk gets the same pages as it would from ordinary writes. A page that is partly used is written again, with its
@@ -44,15 +52,24 @@ impl PageWriter {
         self.set_mode(file, IoMode::Cached)
     }
 
-    /// Writes `bytes`, and zeros from there to the end of the page. Uses the page cache if the file system has no direct I/O.
-    pub(crate) fn append_at(&mut self, file: &File, bytes: &[u8], at: u64, mode: IoMode) -> io::Result<()> {
+    /// Writes the bytes, and zeros from there to the end of the page. Uses the page cache if the file system has no direct I/O.
+    pub(crate) fn append_at(
+        &mut self,
+        file: &File,
+        source: Source<'_>,
+        at: u64,
+        mode: IoMode,
+    ) -> io::Result<()> {
         if self.end != Some(at) {
             self.release(file)?;
             let used_bytes = at % PAGE_BYTES as u64;
             self.partial_page.resize(used_bytes as usize, 0);
             file.read_exact_at(&mut self.partial_page, at - used_bytes)?;
         }
-        for (piece, at) in bytes.chunks(PIECE_BYTES_MAX).zip((at..).step_by(PIECE_BYTES_MAX)) {
+        for start in (0..source.bytes).step_by(PIECE_BYTES_MAX) {
+            let fill = |offset, part: &mut [u8]| (source.fill)(start + offset, part);
+            let piece = Source { bytes: PIECE_BYTES_MAX.min(source.bytes - start), fill: &fill };
+            let at = at + start as u64;
             let mode = if self.lacks_direct_io { IoMode::Cached } else { mode };
             match self.write_pages(file, piece, at, mode) {
                 Err(error) if mode == IoMode::Direct && error.kind() == io::ErrorKind::InvalidInput => {
@@ -65,17 +82,17 @@ impl PageWriter {
         Ok(())
     }
 
-    fn write_pages(&mut self, file: &File, bytes: &[u8], at: u64, mode: IoMode) -> io::Result<()> {
+    fn write_pages(&mut self, file: &File, source: Source<'_>, at: u64, mode: IoMode) -> io::Result<()> {
         self.set_mode(file, mode)?;
         let start = self.partial_page.len();
-        let end = start + bytes.len();
+        let end = start + source.bytes;
         let pages = aligned(&mut self.buffer, end.next_multiple_of(PAGE_BYTES));
         pages[..start].copy_from_slice(&self.partial_page);
-        pages[start..end].copy_from_slice(bytes);
+        (source.fill)(0, &mut pages[start..end]);
         pages[end..].fill(0);
         file.write_all_at(pages, at - start as u64)?;
         pages[end - end % PAGE_BYTES..end].clone_into(&mut self.partial_page);
-        self.end = Some(at + bytes.len() as u64);
+        self.end = Some(at + source.bytes as u64);
         Ok(())
     }
 
@@ -138,11 +155,13 @@ mod tests {
         let lengths = [512, 512, 3072, PAGE_BYTES, 100, 2 * PIECE_BYTES_MAX + 512, 1024];
         let mut expected = Vec::new();
         for (number, length) in lengths.repeat(4).into_iter().enumerate() {
-            let (bytes, at) = (vec![number as u8 + 1; length], expected.len() as u64);
+            let bytes = Vec::from_iter((number..number + length).map(|n| (n % 251) as u8 + 1));
+            let fill = |offset: usize, part: &mut [u8]| part.copy_from_slice(&bytes[offset..][..part.len()]);
+            let (source, at) = (Source { bytes: length, fill: &fill }, expected.len() as u64);
             let written = match number % 4 {
-                1 => writer.append_at(&file, &bytes, at, IoMode::Cached),
+                1 => writer.append_at(&file, source, at, IoMode::Cached),
                 3 => writer.release(&file).and_then(|()| file.write_all_at(&bytes, at)),
-                _ => writer.append_at(&file, &bytes, at, IoMode::Direct),
+                _ => writer.append_at(&file, source, at, IoMode::Direct),
             };
             written.expect("written");
             expected.extend(bytes);

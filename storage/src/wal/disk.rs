@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustix::fs::{fallocate, flock, FallocateFlags, FlockOperation};
 
 use crate::durable_fs;
-use crate::page_cache::{self, IoMode, PageWriter};
+use crate::page_cache::{self, IoMode, PageWriter, Source};
 
 /// One directory.
 pub(crate) trait Disk: Send + Sync + 'static {
@@ -34,8 +34,10 @@ pub(crate) trait DiskFile: Send + Sync {
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize>;
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
     /// Only zeros may follow the bytes in the file: see [`PageWriter::append_at`].
-    fn append_at(&self, bytes: &[u8], at: u64, _mode: IoMode) -> io::Result<()> {
-        self.write_at(bytes, at)
+    fn append_at(&self, source: Source<'_>, at: u64, _mode: IoMode) -> io::Result<()> {
+        let mut bytes = vec![0; source.bytes];
+        (source.fill)(0, &mut bytes);
+        self.write_at(&bytes, at)
     }
     /// Gives an empty file this size and the space for it, without writing. It reads as zeros. Not every file system can do that.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
@@ -141,8 +143,8 @@ impl DiskFile for RealFile {
         self.file.write_all_at(bytes, at)
     }
 
-    fn append_at(&self, bytes: &[u8], at: u64, mode: IoMode) -> io::Result<()> {
-        self.pages.lock().append_at(&self.file, bytes, at, mode)
+    fn append_at(&self, source: Source<'_>, at: u64, mode: IoMode) -> io::Result<()> {
+        self.pages.lock().append_at(&self.file, source, at, mode)
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {

@@ -50,17 +50,22 @@ pub(crate) fn sectors_for(payload_bytes: usize) -> u64 {
 
 /// Replaces the content of `out` with the sectors of a batch, to be written to `segment` from sector `at` on.
 pub(crate) fn frame(out: &mut Vec<u8>, segment: u64, at: u64, batch: u64, payload: &[u8]) {
-    out.clear();
+    out.resize(payload.len().div_ceil(PAYLOAD_BYTES) * SECTOR_BYTES, 0);
+    frame_part(out, 0, segment, at, batch, payload);
+}
+
+/// Fills `out` with what [`frame`] would have from `offset` on. Both ends must be boundaries of sectors.
+pub(crate) fn frame_part(out: &mut [u8], offset: usize, segment: u64, at: u64, batch: u64, payload: &[u8]) {
     let count = payload.len().div_ceil(PAYLOAD_BYTES);
-    out.resize(count * SECTOR_BYTES, 0);
-    let sectors = out.chunks_exact_mut(SECTOR_BYTES);
-    for (i, (sector, part)) in sectors.zip(payload.chunks(PAYLOAD_BYTES)).enumerate() {
+    let parts = payload.chunks(PAYLOAD_BYTES).enumerate().skip(offset / SECTOR_BYTES);
+    for (sector, (i, part)) in out.chunks_exact_mut(SECTOR_BYTES).zip(parts) {
         let mut length = part.len() as u16;
         length |= if i == 0 { FIRST } else { 0 };
         length |= if i + 1 == count { LAST } else { 0 };
         sector[..LENGTH_AT].copy_from_slice(&batch.to_le_bytes());
         sector[LENGTH_AT..PAYLOAD_AT].copy_from_slice(&length.to_le_bytes());
         sector[PAYLOAD_AT..PAYLOAD_AT + part.len()].copy_from_slice(part);
+        sector[PAYLOAD_AT + part.len()..CRC_AT].fill(0);
         let crc = checksum(segment, at + i as u64, &sector[..CRC_AT]);
         sector[CRC_AT..MARKER_AT].copy_from_slice(&crc.to_le_bytes());
         sector[MARKER_AT] = MARKER;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile};
 use super::sector::SECTOR_BYTES;
-use crate::page_cache::IoMode;
+use crate::page_cache::{IoMode, Source};
 
 /// Zeros written between two syncs: about a millisecond, by which concurrent appends may be delayed. With 1 MiB their
 /// p99 under load doubled.
@@ -87,7 +87,6 @@ pub(super) fn create(disk: &dyn Disk, new: NewSegment, stop: &AtomicBool) -> io:
 
 /// Writes zeros from the byte `from` to the end of the last of `sectors`, durably. The file must have no data after that.
 pub(super) fn fill(file: &dyn DiskFile, from: u64, sectors: u64, stop: &AtomicBool) -> io::Result<()> {
-    let zeros = vec![0; FILL_BYTES];
     let (mut at, end) = (from, sectors * SECTOR_BYTES as u64);
     while at < end {
         if stop.load(Ordering::Relaxed) {
@@ -95,7 +94,8 @@ pub(super) fn fill(file: &dyn DiskFile, from: u64, sectors: u64, stop: &AtomicBo
         }
         // Up to the next multiple, so that all later writes are aligned.
         let length = (FILL_BYTES as u64 - at % FILL_BYTES as u64).min(end - at);
-        file.append_at(&zeros[..length as usize], at, IoMode::Direct)?;
+        let zeros = Source { bytes: length as usize, fill: &|_, part| part.fill(0) };
+        file.append_at(zeros, at, IoMode::Direct)?;
         file.sync()?;
         at += length;
     }

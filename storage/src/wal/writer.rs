@@ -24,7 +24,7 @@ use super::segment::{self, NewSegment, Segment};
 use super::segment_allocator::SegmentAllocator;
 use super::tail::{CachedEntry, Tail};
 use crate::disk_space::retry_while_full;
-use crate::page_cache::IoMode;
+use crate::page_cache::{IoMode, Source};
 use crate::types::{LogId, Vote};
 
 /// A larger batch saves nothing, and its first operations would wait longer.
@@ -63,8 +63,6 @@ pub(super) struct Writer<P> {
     /// The batch that is being gathered, and what it does to the entry index.
     records: Vec<u8>,
     index_changes: Vec<IndexChange>,
-    /// `records`, framed into sectors.
-    sectors: Vec<u8>,
     /// Where the offsets of the last written batch begin in its segment, in bytes of payload.
     base: usize,
     evicted: Vec<CachedEntry<P>>,
@@ -93,7 +91,6 @@ impl<P: Payload> Writer<P> {
             committed: state.committed,
             records: Vec::new(),
             index_changes: Vec::new(),
-            sectors: Vec::new(),
             base: 0,
             evicted: Vec::new(),
         }
@@ -247,12 +244,16 @@ impl<P: Payload> Writer<P> {
     }
 
     /// A batch bypasses the page cache, unless a follower is behind and will soon need it from the file.
-    fn write_sectors(&mut self) -> io::Result<()> {
+    fn write_sectors(&self) -> io::Result<()> {
         let (Segment { number, file, .. }, records) = (&self.active, &self.records);
         let at = self.next_sector * SECTOR_BYTES as u64;
-        sector::frame(&mut self.sectors, *number, self.next_sector, self.next_batch, records);
+        let fill = |offset, part: &mut [u8]| {
+            sector::frame_part(part, offset, *number, self.next_sector, self.next_batch, records)
+        };
+        let sectors =
+            Source { bytes: sector::sectors_for(records.len()) as usize * SECTOR_BYTES, fill: &fill };
         let is_read = self.shared.state.lock().files_read.is_some_and(|at| at.elapsed() < READERS_AWAITED);
-        file.append_at(&self.sectors, at, if is_read { IoMode::Cached } else { IoMode::Direct })
+        file.append_at(sectors, at, if is_read { IoMode::Cached } else { IoMode::Direct })
     }
 
     /// A forgotten vote could elect two leaders, and a new file is the likeliest to vanish. So those wait for the mark.
@@ -316,7 +317,6 @@ impl<P: Payload> Writer<P> {
         if self.records.capacity() > 2 * BATCH_BYTES_MAX {
             // It held a single large entry, which is rare.
             self.records = Vec::new();
-            self.sectors = Vec::new();
         }
     }
 }
