@@ -6,6 +6,8 @@ pub(crate) mod change_log;
 pub(crate) mod cleanup;
 pub(crate) mod diff;
 pub(crate) mod events;
+mod head_lookup;
+mod heads;
 pub(crate) mod pins;
 pub(crate) mod range;
 pub(crate) mod reader;

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use vaultdb_kv::transaction::{Detail, Found, Get, Item, ReadPoint, SortBy};
-use vaultdb_kv::{KeyBounds, KeySet, Refusal, Revision};
+use vaultdb_kv::{KeyBounds, KeySet, Refusal, Revision, Versioned};
 
+use super::head_lookup;
 use super::reader::Reader;
 use crate::engine::key_layout::copy_key;
 use crate::error::ReadFailure;
-use crate::state::record::{Header, Position};
+use crate::state::record::{Content, Header, Position, Record};
 use crate::state::size::Size;
 
 /// Memory of an item besides its key and value.
@@ -31,15 +32,14 @@ pub(crate) fn get(
     if let (KeySet::Range(bounds), Detail::CountOnly) = (&get.keys, get.detail) {
         return Ok(Found { count: count(reader, bounds, point)?, ..Found::default() });
     }
+    if let Some(found) = get_from_head(reader, get, point, bytes_max)? {
+        return Ok(found);
+    }
     let by_key = get.sort_by == SortBy::Key;
     let mut selection = Selection::new(get, bytes_max);
     let is_cut_short = |found: &Found| by_key && found.more && found.count > COUNTED_KEYS_MAX;
     reader.scan_few(&get.keys, point, by_key && get.descending, &mut |key, header, value| {
-        selection.offer(header, || {
-            let needs_value = get.detail == Detail::Values || get.sort_by == SortBy::Value;
-            let value = if needs_value { reader.value(header, value)? } else { Bytes::new() };
-            Ok((copy_key(key)?, header.with_value(value)))
-        })?;
+        selection.offer(header, || Ok((copy_key(key)?, load(reader, get, header, value)?)))?;
         Ok(!is_cut_short(&selection.found))
     })?;
     let count_at_last = selection.count_at_last;
@@ -51,6 +51,38 @@ pub(crate) fn get(
         }
     }
     Ok(found)
+}
+
+/// Serves a read of one key of a range. Returns `None` if the first keys of that range are not known, or do not decide it.
+fn get_from_head(
+    reader: &Reader,
+    get: &Get,
+    point: ReadPoint,
+    bytes_max: usize,
+) -> Result<Option<Found>, ReadFailure> {
+    let (KeySet::Range(bounds), Some(1)) = (&get.keys, get.limit) else { return Ok(None) };
+    let by_key = get.sort_by == SortBy::Key;
+    if by_key && get.descending {
+        return Ok(None);
+    }
+    let head = head_lookup::find(reader, bounds, point, || count(reader, bounds, point))?;
+    let Some(head) = head.filter(|head| by_key || head.has_all_keys()) else { return Ok(None) };
+    let mut selection = Selection::new(get, bytes_max);
+    for (key, Record { header, value }) in head.records() {
+        selection.offer(*header, || Ok((key.clone(), load(reader, get, *header, value.borrowed())?)))?;
+        if by_key && selection.found.more {
+            break;
+        }
+    }
+    reader.check_intact(point.revision)?;
+    let is_decided = selection.found.more || head.has_all_keys();
+    Ok(is_decided.then(|| Found { count: head.count, ..selection.finish() }))
+}
+
+/// Leaves the value out unless the read needs it.
+fn load(reader: &Reader, get: &Get, header: Header, value: Content<&[u8]>) -> Result<Versioned, ReadFailure> {
+    let needs_value = get.detail == Detail::Values || get.sort_by == SortBy::Value;
+    Ok(header.with_value(if needs_value { reader.value(header, value)? } else { Bytes::new() }))
 }
 
 /// The number of keys at `point`.

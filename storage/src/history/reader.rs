@@ -15,6 +15,7 @@ use vaultdb_kv::{
     HistorySpan, Interest, KeyBounds, KeyEvent, KeySet, ListItem, Refusal, Revision, Value, Versioned,
 };
 
+use super::heads::Heads;
 use crate::engine::interface::{Engine, FindEvent, VisitRecord};
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
@@ -33,6 +34,7 @@ pub(crate) struct ReaderState {
     /// See [`FollowState::copied_at`](vaultdb_kv::follow::FollowState::copied_at).
     pub(crate) copied_at: AtomicU64,
     pub(crate) counts: PageCounts,
+    pub(crate) heads: Heads,
 }
 
 impl ReaderState {

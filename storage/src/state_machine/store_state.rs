@@ -413,6 +413,7 @@ impl Published {
                 intact_from: metadata.history.unwrap_or_default().compacted.into(),
                 copied_at: metadata.follow.copied_at.into(),
                 counts: Default::default(),
+                heads: Default::default(),
             }),
         }
     }

@@ -24,6 +24,7 @@ mod log_oracle;
 mod log_salvage;
 mod quotas;
 mod range_compares;
+mod range_heads;
 mod restore;
 mod short_ranges;
 mod snapshot_transfer;
