@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use vaultdb_kv::{KeyBounds, Revision};
 
-use crate::state::changes::{ChangedKeys, Changes, Values};
+use super::key_layout;
+use crate::state::changes::{ChangedKeys, Changes, Metadata, Values};
+use crate::state::idempotency::Clock;
 use crate::state::leases::LeaseChanges;
 use crate::state::record::{Event, HistoryState, Position};
 use crate::state::state_hash::StateHash;
@@ -13,8 +15,13 @@ use crate::types::LogId;
 
 /// Memory of a change besides its bytes: hash table slot, event, two shared buffers.
 const CHANGE_OVERHEAD_BYTES: usize = 256;
+/// An [`EncodedWrite`] takes this much memory besides its value.
+const ENCODED_OVERHEAD_BYTES: usize = 96;
 /// The records have no order. To write more than these early costs less than to search them for each scan.
 const SEARCHED_KEYS_MAX: usize = 64;
+
+/// A key of the engine and its value. `None` deletes it.
+pub(crate) type EncodedWrite = (Vec<u8>, Option<Vec<u8>>);
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
@@ -23,6 +30,9 @@ pub(crate) struct PendingWrites {
     pub(crate) events: Vec<Arc<[Event]>>,
     pub(crate) values: Values,
     pub(crate) leases: LeaseChanges,
+    pub(crate) idempotency: Vec<EncodedWrite>,
+    /// The clock of the idempotency records, if it has changed.
+    pub(crate) clock: Option<Clock>,
     pub(crate) bytes: usize,
     /// When the first write was added.
     pub(crate) since: Option<Instant>,
@@ -56,7 +66,7 @@ impl PendingWrites {
         batch.binary_search_by_key(&position, Event::position).ok().map(|index| &batch[index])
     }
 
-    pub(crate) fn add(&mut self, changes: &Changes<'_>) {
+    pub(crate) fn add(&mut self, before: &Metadata, changes: &Changes<'_>) {
         assert!(changes.log_id >= self.log_id, "writes were buffered out of order");
         assert!(changes.staging.entries.is_empty(), "the write buffer would drop staged entries");
         self.since.get_or_insert_with(Instant::now);
@@ -75,9 +85,29 @@ impl PendingWrites {
         }
         self.leases.extend(&changes.leases);
         self.bytes += changes.leases.len() * CHANGE_OVERHEAD_BYTES;
+        for (key, value) in idempotency_writes(before, changes) {
+            self.bytes += value.as_ref().map_or(0, Vec::len) + ENCODED_OVERHEAD_BYTES;
+            self.idempotency.push((key, value));
+        }
+        self.clock = changes.idempotency.changed_clock(&before.idempotency).or(self.clock);
         self.history = changes.history;
         self.log_id = changes.log_id;
         self.revision = changes.revision;
         self.hash = changes.hash;
     }
+}
+
+/// Encodes the changes of the idempotency records.
+pub(crate) fn idempotency_writes<'c>(
+    before: &'c Metadata,
+    changes: &'c Changes<'_>,
+) -> impl Iterator<Item = EncodedWrite> + 'c {
+    let (before, changes) = (&before.idempotency, &changes.idempotency);
+    let key = |index| key_layout::numbered_key(key_layout::IDEMPOTENCY_RECORD, index).to_vec();
+    let inserted = changes
+        .inserted(before)
+        .iter()
+        .map(move |(index, record)| (key(*index), Some(key_layout::encode(record))));
+    let deleted = changes.deleted(before).map(move |index| (key(index), None));
+    inserted.chain(deleted)
 }

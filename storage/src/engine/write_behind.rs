@@ -8,9 +8,9 @@
 //! way and leaves a place only once it is in the next, so no read misses it.
 
 use std::ops::RangeInclusive;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -34,8 +34,10 @@ use crate::worker::Worker;
 
 /// The buffer is written from this part of its limit on, so that writes rarely find it full.
 const WRITE_DIVISOR: usize = 4;
+/// A smaller buffer is written after this time, so that the health monitor soon notices if RocksDB takes no writes.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// What is surveyed each second, besides what writes pay for. Writes to RocksDB wait meanwhile.
-const SURVEY_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const SURVEY_BYTES_MAX: u64 = 16 << 20;
 /// Records that a scan passes on a thread that must not wait, tombstones included.
 const QUICK_RECORDS_MAX: usize = 96;
 
@@ -78,7 +80,7 @@ struct Shared {
 pub(crate) struct WriteBehindEngine {
     // Declared before `writer`, whose thread thus has the last reference and closes the database.
     shared: Arc<Shared>,
-    /// Writes the buffer at each request.
+    /// Writes the buffer at each request, and when none has come for a while.
     writer: Worker<()>,
 }
 
@@ -96,15 +98,7 @@ impl WriteBehindEngine {
             failure: OnceLock::new(),
         });
         let for_thread = shared.clone();
-        let run = move |requested: Receiver<()>| {
-            for () in requested {
-                failpoint::panic("store-writer-panics");
-                match for_thread.write_buffered(None) {
-                    Ok(()) | Err(StorageError::Vacant) => {}
-                    Err(error) => log::error!("cannot write to RocksDB: {error}"),
-                }
-            }
-        };
+        let run = move |requested| for_thread.run_writer(&requested);
         let writer =
             Worker::start("store-writer", 1, run).map_err(StorageError::io("cannot start a thread"))?;
         Ok(Self { shared, writer })
@@ -119,13 +113,13 @@ impl WriteBehindEngine {
     }
 
     /// Returns `false` if the buffer is full.
-    fn try_buffer(&self, changes: &Changes<'_>) -> bool {
+    fn try_buffer(&self, before: &Metadata, changes: &Changes<'_>) -> bool {
         let should_be_written = {
             let mut buffer = self.shared.buffer.write();
             if buffer.active.bytes >= self.shared.bytes_max {
                 return false;
             }
-            buffer.active.add(changes);
+            buffer.active.add(before, changes);
             buffer.active.bytes >= self.shared.bytes_max / WRITE_DIVISOR
         };
         if should_be_written {
@@ -199,9 +193,7 @@ impl WriteBehindEngine {
 
     /// Surveys about `bytes_max` of the ranges that are due. Writes to RocksDB wait meanwhile.
     pub(crate) fn survey(&self, bytes_max: u64) -> Result<(), StorageError> {
-        let _guard = self.shared.write_lock.lock();
-        self.shared.check()?;
-        self.shared.rocks.survey(&self.shared.summaries, bytes_max)
+        self.shared.survey(bytes_max)
     }
 
     /// Frees the disk space of removed data. Its history is all before revision `below`.
@@ -220,6 +212,36 @@ impl WriteBehindEngine {
 }
 
 impl Shared {
+    fn run_writer(&self, requested: &Receiver<()>) {
+        let mut surveyed = Instant::now();
+        loop {
+            match requested.recv_timeout(WRITE_INTERVAL) {
+                Ok(()) => failpoint::panic("store-writer-panics"),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            let mut written = self.write_buffered(None);
+            if written.is_ok() && surveyed.elapsed() >= WRITE_INTERVAL {
+                written = self.survey(SURVEY_BYTES_MAX);
+                surveyed = Instant::now();
+            }
+            match written {
+                Ok(()) | Err(StorageError::Vacant) => {}
+                Err(error) => {
+                    log::error!("cannot write to RocksDB, or survey its keys: {error}");
+                    self.failure.get_or_init(|| error.repeated());
+                    return;
+                }
+            }
+        }
+    }
+
+    fn survey(&self, bytes_max: u64) -> Result<(), StorageError> {
+        let _guard = self.write_lock.lock();
+        self.check()?;
+        self.rocks.survey(&self.summaries, bytes_max)
+    }
+
     fn check(&self) -> Result<(), StorageError> {
         self.rocks.db.check_in_use()?;
         match self.failure.get() {
@@ -368,7 +390,7 @@ impl Engine for WriteBehindEngine {
 
     fn write(&self, before: &Metadata, changes: &Changes<'_>, may_wait: bool) -> Result<bool, StorageError> {
         self.shared.check()?;
-        if changes.is_data_only(before) && self.try_buffer(changes) {
+        if changes.is_data_only() && self.try_buffer(before, changes) {
             return Ok(true);
         }
         if may_wait {
@@ -408,9 +430,8 @@ impl Engine for WriteBehindEngine {
     }
 
     fn stats(&self) -> Result<EngineStats, StorageError> {
-        // Called once a second, so this also writes the buffer of an idle store, and surveys its ranges.
-        let stats = self.write_buffered()?.stats()?;
-        self.survey(SURVEY_BYTES_MAX).map(|()| stats)
+        self.shared.check()?;
+        self.rocks().stats()
     }
 }
 

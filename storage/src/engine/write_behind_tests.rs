@@ -82,15 +82,32 @@ fn age_of_the_oldest_write() {
     let write = |revision| {
         assert!(engine.write(&Metadata::default(), &changes(&key, Some(&value), revision), false).unwrap());
     };
+    let guard = engine.shared.write_lock.lock();
     write(1);
     let first = Instant::now();
-    let guard = engine.shared.write_lock.lock();
     write(2);
     let (at_least, age) = (first.elapsed(), engine.oldest_write_age());
     assert!(age >= at_least, "{age:?}");
     drop(guard);
     engine.write_buffered().unwrap();
     assert_eq!(engine.oldest_write_age(), Duration::ZERO);
+}
+
+#[test]
+fn statistics_write_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = engine(&dir.path().join("db"));
+    let (key, value) = (Key::new("k").unwrap(), Bytes::from_static(b"v"));
+    let stalled = engine.shared.write_lock.lock();
+    engine.write(&Metadata::default(), &changes(&key, Some(&value), 1), false).unwrap();
+    engine.stats().unwrap();
+    assert!(engine.rocks().record(b"k", true).unwrap().is_none());
+    drop(stalled);
+    let is_written = |_| {
+        std::thread::sleep(WRITE_INTERVAL / 10);
+        engine.rocks().record(b"k", true).unwrap().is_some()
+    };
+    assert!((0..600).any(is_written));
 }
 
 #[test]

@@ -166,14 +166,13 @@ pub(crate) struct Changes<'a> {
 }
 
 impl Changes<'_> {
-    /// Whether only keys, their history, leases and the applied log id change, and all of that is in memory.
-    pub(crate) fn is_data_only(&self, before: &Metadata) -> bool {
+    /// Whether only keys, their history, leases, idempotency records and the applied log id change, and all of that is in memory.
+    pub(crate) fn is_data_only(&self) -> bool {
         self.bulk.is_none()
             && self.membership.is_none()
             && self.version.is_none()
             && self.registered.is_empty()
             && self.terms.is_empty()
-            && self.idempotency.is_empty(&before.idempotency)
             && self.tokens.is_none()
             && self.etcd_addresses.is_none()
             && self.timeline.is_none()

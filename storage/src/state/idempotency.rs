@@ -141,6 +141,10 @@ impl IdempotencyChanges {
         self.clock == before.clock && self.added.is_empty() && self.removed == 0
     }
 
+    pub(crate) fn changed_clock(&self, before: &IdempotencyRecords) -> Option<Clock> {
+        (self.clock != before.clock).then_some(self.clock)
+    }
+
     /// Advances the clock by the reading of an entry and removes expired records.
     pub(crate) fn tick(
         &mut self,

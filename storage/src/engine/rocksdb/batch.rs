@@ -7,7 +7,7 @@ use vaultdb_kv::{Key, Revision};
 
 use super::{event_blocks, leases, metadata, staging, survey};
 use crate::engine::key_layout;
-use crate::engine::pending_writes::PendingWrites;
+use crate::engine::pending_writes::{idempotency_writes, EncodedWrite, PendingWrites};
 use crate::engine::summaries::{Summaries, Summary};
 use crate::state::changes::{Change, ChangedKeys, Changes, Metadata, Values};
 use crate::state::record::Record;
@@ -63,16 +63,21 @@ impl<'a> Batch<'a> {
         event_blocks::put(&mut writes, events.flat_map(|events| events.iter()));
         put_keys(&mut writes, &self.pending_keys, &pending.values);
         leases::put(&mut writes, &pending.leases);
-        let PendingWrites { mut log_id, mut revision, mut hash, mut history, .. } = *pending;
+        pending.idempotency.iter().for_each(|write| put_encoded(&mut writes, write));
+        let PendingWrites { mut log_id, mut revision, mut hash, mut history, mut clock, .. } = *pending;
         let mut data_writes = writes.len();
         if let Some((before, changes)) = changes {
             put_keys(&mut writes, &self.changed_keys, &changes.values);
             leases::put(&mut writes, &changes.leases);
-            metadata::put_idempotency(&mut writes, before, changes);
+            idempotency_writes(before, changes).for_each(|write| put_encoded(&mut writes, &write));
             data_writes = writes.len();
             metadata::put_changes(&mut writes, before, changes);
             staging::put(&mut writes, &changes.staging);
             Changes { log_id, revision, hash, history, .. } = *changes;
+            clock = changes.idempotency.changed_clock(&before.idempotency).or(clock);
+        }
+        if let Some(clock) = clock {
+            writes.put(key_layout::CLOCK, key_layout::encode(&clock));
         }
         metadata::put_applied(&mut writes, log_id, revision, hash, history);
         if history.is_some() {
@@ -106,5 +111,12 @@ fn put_record(writes: &mut WriteBatch, key: &Key, record: Option<&Record>, encod
             key_layout::with_data_key(key.as_bytes(), |key| writes.put(key, encoded));
         }
         None => key_layout::with_data_key(key.as_bytes(), |key| writes.delete(key)),
+    }
+}
+
+fn put_encoded(writes: &mut WriteBatch, (key, value): &EncodedWrite) {
+    match value {
+        Some(value) => writes.put(key, value),
+        None => writes.delete(key),
     }
 }

@@ -19,9 +19,6 @@ use crate::types::{AppliedState, LogId};
 
 /// Adds the records that only some batches change, except for idempotency records.
 pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &Changes<'_>) {
-    if changes.idempotency.clock != before.idempotency.clock {
-        batch.put(key_layout::CLOCK, key_layout::encode(&changes.idempotency.clock));
-    }
     for (term, first_index) in &changes.terms {
         batch.put(key_layout::numbered_key(key_layout::TERM, *term), key_layout::encode(first_index));
     }
@@ -96,16 +93,6 @@ fn put_differences<T: Serialize + Eq>(
     }
     for (name, record) in after.iter().filter(|(name, record)| before.get(*name) != Some(record)) {
         batch.put([prefix, name.as_bytes()].concat(), key_layout::encode(record));
-    }
-}
-
-pub(super) fn put_idempotency(batch: &mut WriteBatch, before: &Metadata, changes: &Changes<'_>) {
-    let key = |index| key_layout::numbered_key(key_layout::IDEMPOTENCY_RECORD, index);
-    for (index, record) in changes.idempotency.inserted(&before.idempotency) {
-        batch.put(key(*index), key_layout::encode(record));
-    }
-    for index in changes.idempotency.deleted(&before.idempotency) {
-        batch.delete(key(index));
     }
 }
 
