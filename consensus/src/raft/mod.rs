@@ -7,7 +7,9 @@ pub mod log_storage;
 pub mod network;
 pub mod pacing;
 mod rpc;
+mod runtime;
 pub mod state_machine;
 #[cfg(test)]
 mod storage_suite;
 pub mod type_config;
+mod watch_channel;

@@ -21,7 +21,9 @@ use super::acknowledged::{refuse_conflict, Acknowledged};
 use super::append_stream::{is_current, paced, Merged};
 use super::log_storage::READ_BYTES_MAX;
 use super::pacing::Pacing;
-use super::rpc::{append, append_answer, append_result, rpc_error, streaming_error, unexpected, within, Rpc};
+use super::rpc::{
+    answer_in, append, append_answer, append_result, rpc_error, streaming_error, unexpected, within, Rpc,
+};
 use super::type_config::{
     index_of, log_id, raft_log_id, raft_vote, vote, RaftSnapshot, RaftVote, TypeConfig,
 };
@@ -144,8 +146,8 @@ where
         async move {
             let answer = tokio::select! {
                 biased;
-                answer = append_answer(Duration::from_millis(DISK_MS_MAX), call) => answer,
-                () = left_behind(transfers.as_deref(), index_of(&last)) => Err(lag_error(&peers, to)),
+                response = call => response.map_err(rpc_error).and_then(answer_in),
+                error = give_up(transfers.as_deref(), &peers, to, index_of(&last)) => Err(error),
             };
             drop(room);
             let has_succeeded = matches!(answer, Ok(AppendAnswer::Success));
@@ -188,15 +190,22 @@ fn check_lag(
     }
 }
 
-/// Ends once the log is to be purged beyond an append. openraft keeps the log while it waits for the answer, so a follower whose disk
-/// hangs would fill the leader's disk.
-async fn left_behind(transfers: Option<&Transfers>, last: u64) {
-    loop {
+/// Ends once an append has taken too long, or the log is to be purged beyond it. openraft keeps the log while it waits for the answer,
+/// so a follower whose disk hangs would fill the leader's disk.
+async fn give_up(
+    transfers: Option<&Transfers>,
+    peers: &PeerTable,
+    to: NodeId,
+    last: u64,
+) -> RPCError<TypeConfig> {
+    let (sent, limit) = (Instant::now(), Duration::from_millis(DISK_MS_MAX));
+    while sent.elapsed() < limit {
         tokio::time::sleep(LAG_CHECK_INTERVAL).await;
         if transfers.is_some_and(|transfers| transfers.needs_snapshot(last)) {
-            return;
+            return lag_error(peers, to);
         }
     }
+    rpc_error(CallError::late(limit))
 }
 
 fn lag_error(peers: &PeerTable, to: NodeId) -> RPCError<TypeConfig> {

@@ -45,7 +45,11 @@ pub async fn append_answer(
     limit: Duration,
     call: impl Future<Output = Result<Response, CallError>>,
 ) -> Rpc<AppendAnswer> {
-    match within(limit, call).await? {
+    answer_in(within(limit, call).await?)
+}
+
+pub fn answer_in(response: Response) -> Rpc<AppendAnswer> {
+    match response {
         Response::Append(answer) => Ok(answer),
         other => Err(unexpected(other)),
     }

@@ -10,6 +10,7 @@ use openraft::{OptionalSend, RaftTypeConfig};
 use vaultdb_kv::{Applied, NodeId};
 use vaultdb_storage as storage;
 
+use super::runtime::Runtime;
 use crate::api::ProposeError;
 use crate::log_entry::{self, LogPayload, MembershipRecord, PeerNode, SharedCommand};
 
@@ -29,7 +30,7 @@ impl RaftTypeConfig for TypeConfig {
     type MembershipEdit = openraft::impls::ChangeMembers<NodeId, PeerNode>;
     type Payload = openraft::impls::EntryPayload<SharedCommand, Membership>;
     type Entry = alias::DefaultEntryOf<Self>;
-    type AsyncRuntime = openraft::impls::TokioRuntime;
+    type AsyncRuntime = Runtime;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>
     where

@@ -5,13 +5,14 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
 use futures::StreamExt;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{timeout, Instant};
+use tokio::time::{sleep, timeout, Instant};
 use tokio_util::codec::FramedRead;
 use vaultdb_kv::{version, NodeId};
 use vaultdb_storage::StateMachine;
@@ -43,6 +44,10 @@ pub enum CallError {
 }
 
 impl CallError {
+    pub fn late(limit: Duration) -> Self {
+        CallError::Lost(format!("no response within {limit:?}"))
+    }
+
     pub fn unexpected(response: Response) -> Self {
         CallError::Lost(match response {
             Response::Refused(reason) => reason,
@@ -56,8 +61,7 @@ pub async fn answer_within(
     limit: Duration,
     call: impl Future<Output = Result<Response, CallError>>,
 ) -> Result<Response, CallError> {
-    let late = |_| CallError::Lost(format!("no response within {limit:?}"));
-    timeout(limit, call).await.map_err(late)?
+    timeout(limit, call).await.map_err(|_| CallError::late(limit))?
 }
 
 struct Call {
@@ -249,6 +253,8 @@ impl ConnectionTask {
         let mut next_id = 1;
         let mut next = Some(first);
         let mut last_answer = Instant::now();
+        // This timer may fire early, and is moved only then. That saves each call a timer.
+        let mut silence_check = pin!(sleep(self.route.silence_max));
         let reason = loop {
             if let Some(call) = next.take() {
                 let was_idle = waiting.is_empty();
@@ -261,7 +267,6 @@ impl ConnectionTask {
                     last_answer = Instant::now();
                 }
             }
-            let silent_at = last_answer + self.route.silence_max;
             let (faults, to) = (&*self.route.faults, self.route.hello.to);
             let delayed = self.delayed.as_ref();
             let due = delayed.and_then(|call| call.due);
@@ -275,20 +280,32 @@ impl ConnectionTask {
                     Ok(()) => last_answer = Instant::now(),
                     Err(e) => break e.to_string(),
                 },
-                () = tokio::time::sleep_until(silent_at), if !waiting.is_empty() => {
-                    let unanswered = waiting.len();
-                    waiting.retain(|_, caller| !caller.answer.is_closed());
-                    self.traffic.count_failures(unanswered - waiting.len());
-                    if !waiting.is_empty() {
-                        break format!("silent for {:?}", self.route.silence_max);
+                () = &mut silence_check => match self.check_silence(&mut waiting, last_answer) {
+                    Some(next_check) => {
+                        silence_check.as_mut().reset(next_check);
+                        // Large appends have reused the buffer since the last check.
+                        self.out.shrink_to(message::WRITE_BYTES);
                     }
-                }
+                    None => break format!("silent for {:?}", self.route.silence_max),
+                },
             }
         };
         self.traffic.count_failures(waiting.len());
         for Caller { answer, .. } in waiting.into_values() {
             drop(answer.send(Err(CallError::Lost(reason.clone()))));
         }
+    }
+
+    /// Returns the time of the next check, or `None` if a caller has waited too long for any answer.
+    fn check_silence(&self, waiting: &mut Waiting, last_answer: Instant) -> Option<Instant> {
+        let (now, silent_at) = (Instant::now(), last_answer + self.route.silence_max);
+        if now < silent_at {
+            return Some(silent_at);
+        }
+        let unanswered = waiting.len();
+        waiting.retain(|_, caller| !caller.answer.is_closed());
+        self.traffic.count_failures(unanswered - waiting.len());
+        waiting.is_empty().then(|| now + self.route.silence_max)
     }
 
     fn receive(&self, frame: Option<io::Result<bytes::BytesMut>>, waiting: &mut Waiting) -> io::Result<()> {

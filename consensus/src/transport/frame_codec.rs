@@ -20,8 +20,8 @@ pub const LENGTH_BYTES: usize = 4;
 /// Memory that each connection may take without it being counted, so that a small frame never waits for a large one.
 const BUFFER_BYTES: usize = 256 * 1024;
 const BUFFER_BYTES_MIN: usize = 8 * 1024;
-/// A full buffer grows by this factor, and is copied each time.
-const GROWTH: usize = 4;
+/// A full buffer grows by this factor, and is copied each time. One step makes room for a full append.
+const GROWTH: usize = 16;
 
 pub struct FrameCodec {
     frame_bytes_max: usize,

@@ -28,6 +28,8 @@ pub const SNAPSHOT_CHUNKS_MAX: usize = 4;
 
 /// Frames are collected up to about this many bytes for one write.
 pub const WRITE_BYTES: usize = 256 * 1024;
+/// A buffer of this size takes a full append, and is kept for the next one.
+const KEPT_BYTES_MAX: usize = 4 << 20;
 /// How long a write may wait for the other end to read.
 const WRITE_MS_MAX: u64 = 5_000;
 
@@ -234,7 +236,7 @@ pub enum Request {
     },
     /// A ping that needs large packets.
     Probe(Bytes),
-    /// The receiver pings the caller. It answers with `Refused` if that is its leader, and does not respond.
+    /// The receiver pings the caller. If the ping fails, its leader gets `Refused`, and any other caller a late `Done`.
     CallBack,
     /// Answered with `Done` if the receiver's storage works, and its large messages reach a majority without the caller.
     CanReplace,
@@ -356,7 +358,7 @@ pub async fn write_out(writer: &mut Writer, out: &mut Vec<u8>) -> io::Result<()>
     };
     timeout(Duration::from_millis(WRITE_MS_MAX), write).await.map_err(|_| io::ErrorKind::TimedOut)??;
     out.clear();
-    out.shrink_to(WRITE_BYTES * 2);
+    out.shrink_to(KEPT_BYTES_MAX);
     Ok(())
 }
 

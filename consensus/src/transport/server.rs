@@ -252,6 +252,8 @@ async fn write_answers(
         faults.check(to)?;
         traffic.count_sent(out.len());
         message::write_out(writer, &mut out).await?;
+        // Large answers are rare, unlike large appends.
+        out.shrink_to(2 * message::WRITE_BYTES);
     }
 }
 

@@ -75,7 +75,8 @@ async fn leadership_does_not_return_to_a_full_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_does_not_return_to_a_node_that_most_cannot_call() {
-    let site = |name: &str| Site { leader_priority: name["node".len()..].parse().unwrap(), ..Site::default() };
+    let site =
+        |name: &str| Site { leader_priority: name["node".len()..].parse().unwrap(), ..Site::default() };
     let cluster = Cluster::start_with(5, Plan { site, ..Plan::default() }).await;
     wait_until_leads(&cluster, 4).await;
     (0..3).for_each(|node| cluster.block_calls(node, 4));
