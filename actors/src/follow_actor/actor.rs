@@ -183,7 +183,9 @@ async fn run(standby: Rc<Standby>, audit: Rc<Audit>) {
 
 /// Returns when the epoch has ended.
 async fn report_phases(standby: &Standby, epoch: u64, phase: &mut Phase) {
+    let mut applied = standby.replica.subscribe_applied();
     loop {
+        applied.mark_unchanged();
         let state = standby.replica.store().follow();
         if std::mem::replace(phase, state.phase()) != state.phase() {
             let detail = match &state.following {
@@ -196,6 +198,8 @@ async fn report_phases(standby: &Standby, epoch: u64, phase: &mut Phase) {
             return;
         }
         sleep(STATE_POLL).await;
+        // Only an entry changes the state, so an idle node sleeps on.
+        applied.changed().await.ok();
     }
 }
 

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 
 use actix::fut::{wrap_future, ActorFutureExt};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, MessageResult};
-use vaultdb_consensus::tasks::spawn_blocking;
+use futures::FutureExt;
+use vaultdb_consensus::api::ClusterStatus;
+use vaultdb_consensus::tasks::{spawn_blocking, BlockingTask};
 use vaultdb_kv::{Health, Key, ReadError};
 use vaultdb_tls::Certificates;
 
@@ -30,8 +32,8 @@ use cluster_events::ClusterEvents;
 
 /// After so many failed reads in a row the store counts as unusable.
 const STORE_ERRORS_MAX: u32 = 4;
-/// The stats of the process are read once in so many ticks.
-const TICKS_PER_PROCESS_STATS: u32 = 10;
+/// Once in so many ticks, the stats of the process are read, and idle actors are probed too.
+const TICKS_PER_FULL_CHECK: u32 = 10;
 /// The process was paused if the next tick comes later than this many intervals.
 const TICK_INTERVALS_MAX: u32 = 2;
 /// The key that is read to check the store. Clients can set it, too, which makes no difference.
@@ -40,6 +42,10 @@ pub(crate) const PROBE_KEY: &[u8] = b"vaultdb/health-probe";
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Tick;
+
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+struct StoreRead(Result<(), ReadError>);
 
 #[derive(Debug, Message)]
 #[rtype(result = "Arc<HealthReport>")]
@@ -54,12 +60,13 @@ pub(crate) struct HealthMonitor {
     /// Probes that were not answered yet, with the generation of the actor.
     probes: HashMap<ComponentId, (u64, Silence)>,
     checks: Vec<(ComponentId, Box<dyn Check>)>,
-    /// Running time at which the current read of the store began.
-    store_read_since: Option<Duration>,
+    /// The last read of the store, and the running time at which it began.
+    store_read: Option<(BlockingTask<()>, Duration)>,
     store_errors: u32,
     is_reading_process_stats: bool,
     process_stats: Option<Result<ProcessStats, String>>,
-    report: Arc<HealthReport>,
+    /// The first request after a tick builds it, and later ones share it.
+    report: Option<Arc<HealthReport>>,
     exit_notice: ExitNotice,
 }
 
@@ -67,7 +74,7 @@ impl HealthMonitor {
     pub fn new(state: Arc<NodeState>, cluster_events: Arc<ClusterEvents>, exit_notice: ExitNotice) -> Self {
         let step_max = state.options.health.probe_interval * TICK_INTERVALS_MAX;
         Self {
-            report: Arc::new(state.health_report()),
+            report: None,
             state,
             cluster_events,
             time: RunningTime::new(Instant::now(), step_max),
@@ -75,7 +82,7 @@ impl HealthMonitor {
             hysteresis: HashMap::new(),
             probes: HashMap::new(),
             checks: checks::all(),
-            store_read_since: None,
+            store_read: None,
             store_errors: 0,
             is_reading_process_stats: false,
             process_stats: None,
@@ -110,6 +117,10 @@ impl HealthMonitor {
         self.exit_notice.supervisor.do_send(ComponentFailed { component, generation, cause });
     }
 
+    fn is_full_check(&self) -> bool {
+        self.ticks.is_multiple_of(TICKS_PER_FULL_CHECK)
+    }
+
     /// Sends a probe, unless the last one is not answered yet.
     fn probe_actor(&mut self, actor: &dyn Component, ctx: &mut Context<Self>) {
         let (state, now) = (actor.state().clone(), self.time.get());
@@ -122,6 +133,10 @@ impl HealthMonitor {
             let hung_generation = is_hung.then_some(generation);
             let delay = silence.duration(now);
             return self.check_delay(&state, delay, hung_generation);
+        }
+        // Waking a thread costs more than all checks of a tick.
+        if !self.is_full_check() && state.is_thread_idle() && state.health().health == Health::Healthy {
+            return;
         }
         // Without an actor there is nothing to report: the supervisor is restarting it.
         let Some(answer) = actor.probe() else { return };
@@ -173,37 +188,36 @@ impl HealthMonitor {
         let Some(replica) = self.state.replica().cloned() else { return };
         let component = self.state.passive(ComponentId::StoreReads).clone();
         let (now, options) = (self.time.get(), self.state.options.health);
-        if let Some(since) = self.store_read_since {
-            let (delay, what) = (now.saturating_sub(since), "a read of the store has been waiting");
-            if delay >= options.store_read_degraded {
-                let found =
-                    HealthState::of_delay(delay, options.store_read_degraded, options.store_failed, what);
-                self.report(&component, found);
+        if let Some((read, since)) = &mut self.store_read {
+            let (delay, what) = (now.saturating_sub(*since), "a read of the store has been waiting");
+            match read.now_or_never() {
+                Some(Ok(())) => {}
+                Some(Err(panic)) => self.note_store_error(&component, panic.to_string()),
+                None if delay < options.store_read_degraded => return,
+                None => {
+                    let found =
+                        HealthState::of_delay(delay, options.store_read_degraded, options.store_failed, what);
+                    return self.report(&component, found);
+                }
             }
-            return;
         }
-        let key = Key::new(PROBE_KEY).expect("a valid key");
-        self.store_read_since = Some(now);
-        let read = spawn_blocking(move || replica.get(&key));
-        ctx.spawn(wrap_future(read).map(move |read, this: &mut Self, _| {
-            this.store_read_since = None;
-            let error = match read {
-                Ok(Ok(_)) => {
-                    this.store_errors = 0;
-                    return this.report(&component, HealthState::healthy());
-                }
-                Ok(Err(ReadError::Unavailable)) => {
-                    return this.report(&component, HealthState::failed("the store waits for a snapshot"));
-                }
-                Ok(Err(error)) => error.to_string(),
-                Err(error) => error.to_string(),
-            };
-            this.report(&component, HealthState::failed(&error));
-            this.store_errors += 1;
-            if this.store_errors >= STORE_ERRORS_MAX {
-                this.fail(component.id, 0, FailureCause::Unrecoverable { reason: error });
+        let (monitor, key) = (ctx.address(), Key::new(PROBE_KEY).expect("a valid key"));
+        let read = spawn_blocking(move || {
+            let result = replica.get(&key).map(drop);
+            // Only news wakes the monitor.
+            if result.is_err() || component.health().health != Health::Healthy {
+                monitor.do_send(StoreRead(result));
             }
-        }));
+        });
+        self.store_read = Some((read, now));
+    }
+
+    fn note_store_error(&mut self, component: &ComponentState, reason: String) {
+        self.report(component, HealthState::failed(&reason));
+        self.store_errors += 1;
+        if self.store_errors >= STORE_ERRORS_MAX {
+            self.fail(component.id, 0, FailureCause::Unrecoverable { reason });
+        }
     }
 
     fn read_process_stats(&mut self, ctx: &mut Context<Self>) {
@@ -222,10 +236,9 @@ impl HealthMonitor {
         }));
     }
 
-    fn run_checks(&mut self) {
+    fn run_checks(&mut self, status: Option<&ClusterStatus>) {
         let state = self.state.clone();
-        let status = state.replica().map(|replica| replica.status());
-        if let Some(status) = &status {
+        if let Some(status) = status {
             self.cluster_events.update(status, Instant::now(), &state.events);
         }
         let follow = state.options.source_connector.as_ref().map(|_| state.follow_status());
@@ -233,7 +246,7 @@ impl HealthMonitor {
             now: self.time.get(),
             clocks: state.options.system_stats.clocks(),
             process: self.process_stats.as_ref(),
-            replica: state.replica().map(|replica| &**replica).zip(status.as_ref()),
+            replica: state.replica().map(|replica| &**replica).zip(status),
             connections: &state.connection_usage(),
             secrets: state.options.cluster_secrets.as_deref(),
             expiry: state.options.certificates.as_ref().and_then(Certificates::own_expiry),
@@ -250,8 +263,8 @@ impl HealthMonitor {
     }
 
     /// Reported without hysteresis, and with events of its own while the node is rebuilt.
-    fn check_integrity(&self) {
-        let Some(replica) = self.state.replica() else { return };
+    fn check_integrity(&self, status: Option<&ClusterStatus>) {
+        let Some((replica, status)) = self.state.replica().zip(status) else { return };
         let (integrity, events) = (replica.integrity(), &self.state.events);
         let component = self.state.passive(ComponentId::Integrity);
         if let Some(repair) = &integrity.last_repair {
@@ -269,7 +282,7 @@ impl HealthMonitor {
             component.set_health(HealthState::healthy());
             events.push(component.id, EventKind::Rebuilt, "a full member again, with data from its peers");
         } else {
-            let divergence = replica.status().agreement.concern();
+            let divergence = status.agreement.concern();
             let concern =
                 divergence.or(integrity.failed_scrub.map(|error| format!("cannot verify the data: {error}")));
             self.report_now(component, HealthState::of_reasons(concern));
@@ -309,15 +322,34 @@ impl Handler<Tick> for HealthMonitor {
             self.probe_actor(&**actor, ctx);
         }
         self.check_store_reads(ctx);
-        if self.ticks.is_multiple_of(TICKS_PER_PROCESS_STATS) {
+        if self.is_full_check() {
             self.read_process_stats(ctx);
         }
         self.ticks = self.ticks.wrapping_add(1);
-        self.run_checks();
-        self.check_integrity();
-        self.report = Arc::new(self.state.health_report());
+        let status = self.state.replica().map(|replica| replica.status());
+        self.run_checks(status.as_ref());
+        self.check_integrity(status.as_ref());
+        self.report = None;
         // Not `run_interval`, which makes up for late ticks in a burst. The answers to probes would wait for its end, and count as slow.
         ctx.notify_later(Tick, self.state.options.health.probe_interval);
+    }
+}
+
+impl Handler<StoreRead> for HealthMonitor {
+    type Result = ();
+
+    fn handle(&mut self, StoreRead(result): StoreRead, _: &mut Context<Self>) {
+        let component = self.state.passive(ComponentId::StoreReads).clone();
+        match result {
+            Ok(()) => {
+                self.store_errors = 0;
+                self.report(&component, HealthState::healthy());
+            }
+            Err(ReadError::Unavailable) => {
+                self.report(&component, HealthState::failed("the store waits for a snapshot"))
+            }
+            Err(error) => self.note_store_error(&component, error.to_string()),
+        }
     }
 }
 
@@ -325,7 +357,7 @@ impl Handler<GetHealth> for HealthMonitor {
     type Result = MessageResult<GetHealth>;
 
     fn handle(&mut self, _: GetHealth, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.report.clone())
+        MessageResult(self.report.get_or_insert_with(|| Arc::new(self.state.health_report())).clone())
     }
 }
 

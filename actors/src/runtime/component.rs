@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeMetrics};
 use vaultdb_kv::{unix_ms, Health};
 
 use crate::runtime::process_stats::{current_thread, SystemStats, ThreadStats};
@@ -156,6 +157,7 @@ pub(crate) struct ComponentState {
     mailbox_delay_us: AtomicU64,
     /// The kernel's directory about the thread of the actor.
     thread: Mutex<Option<PathBuf>>,
+    event_loop: Mutex<Option<RuntimeMetrics>>,
     /// With the Unix time in milliseconds at which the health, not only the reason, changed last.
     health: Mutex<(HealthState, u64)>,
 }
@@ -168,6 +170,7 @@ impl ComponentState {
             restarts: AtomicU64::new(0),
             mailbox_delay_us: AtomicU64::new(NOT_MEASURED),
             thread: Mutex::default(),
+            event_loop: Mutex::default(),
             health: Mutex::new((health, unix_ms())),
         })
     }
@@ -202,6 +205,13 @@ impl ComponentState {
     /// Called on the thread of the actor.
     pub fn set_thread(&self) {
         *self.thread.lock() = current_thread();
+        *self.event_loop.lock() = Some(Handle::current().metrics());
+    }
+
+    /// Whether the thread of the actor waits for events. It is then in no handler, so it cannot hang.
+    pub fn is_thread_idle(&self) -> bool {
+        // tokio counts both when the thread parks and when it goes on.
+        self.event_loop.lock().as_ref().is_some_and(|metrics| metrics.worker_park_unpark_count(0) % 2 == 1)
     }
 
     /// `None` if the actor has no thread yet, or the kernel does not tell.
