@@ -12,7 +12,7 @@
 #   kubernetes  Pods, the loss of the leader and idle time under a real API server, compared with etcd
 #   large       counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
 #   cached      random reads among 2,000,000 keys, compared with 200,000
-#   huge        20 GB in a node with 1 GiB of memory; needs Docker
+#   huge        20 GB on three nodes with 1 GiB of memory each; needs Docker
 #   lists       writes while a client lists 100,000 keys of 1 KiB
 #   search      searches, folders and a move with up to 1,000,000 keys
 #   counters    increments of one key, compared with puts

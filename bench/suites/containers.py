@@ -50,8 +50,8 @@ class Container:
 
 
 class LimitedVaultDb(clusters.VaultDbAsEtcd):
-    def __init__(self, binary: str, directory: str, memory_mib: int) -> None:
-        super().__init__(os.path.realpath(binary), 1, os.path.realpath(directory))
+    def __init__(self, binary: str, nodes: int, directory: str, memory_mib: int) -> None:
+        super().__init__(os.path.realpath(binary), nodes, os.path.realpath(directory))
         self.memory_mib_max = memory_mib
         if not docker_cli.call("images", "--quiet", IMAGE):
             docker_cli.call("import", "-", IMAGE, stdin=EMPTY_TAR)

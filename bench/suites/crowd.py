@@ -38,6 +38,7 @@ LOADS = {
     "flood": Load("6,000 small puts at the leader", "puts", 6_000, is_at_leader=True),
     "listings": Load("12 listings of all keys", "listings", 12),
     "watchers": Load("one writer, 2,000 watch streams", "watchers", 1),
+    "rounds": Load("one writer that waits for 2,000 watch streams", "rounds", 1),
     "queue": Load("a queue, 16 at once", "queue", 16),
     "ranges": Load("64 reads of 10 keys", "ranges", 64),
     "lock": Load("32 contenders for a lock", "lock", 32),

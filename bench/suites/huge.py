@@ -1,13 +1,19 @@
-"""Loads far more data into one node than it has memory, overwrites half of it, kills the node, and lets a second one join.
+"""Loads far more data into three nodes than they have memory, then overwrites, compacts, backs up, kills all, and replaces a disk.
 
 Needs Docker, which limits the memory of the nodes.
 """
 
 import argparse
+import base64
 import concurrent.futures
+import contextlib
 import os
+import re
 import shutil
+import subprocess
+import threading
 import time
+from collections.abc import Iterator
 
 import clusters
 import loads
@@ -18,19 +24,22 @@ from containers import LimitedVaultDb
 from tables import errors, table, version
 from usage import Report
 
-VALUE_BYTES_MIN = 1_000
-VALUE_BYTES_MAX = 20_000
+NODES = 3
+PREFIX = "/registry/pods/"
+VALUE_BYTES_MIN = 4_000
+VALUE_BYTES_MAX = 12_000
 VALUE_BYTES_MEAN = (VALUE_BYTES_MIN + VALUE_BYTES_MAX) // 2
 # Clients, and keys in each of their writes. A transaction ends at about 512 KiB.
 SINGLE = (64, 1)
 BULK = (4, 100)
-BESIDE_JOIN = (8, 1)
+BACKGROUND = (2, 1)
 LOAD_PARTS = 4
-# Two nodes with 1.5 times the data each, and their logs.
-DISK_FACTOR = 3
+# The values compress to half. Replaced values and the log take the rest.
+DISK_FACTOR = 0.9 * NODES
 DISK_RESERVE_BYTES = 2 * 10**9
 STEP_SECONDS_MAX = 3600
 READY_POLL_SECONDS = 0.01
+SLOW_SYNC_SECONDS = "0.25"
 
 
 class Huge:
@@ -42,21 +51,19 @@ class Huge:
         # Keys 0 to `keys` - 1 exist. A key keeps the size of its value.
         self.keys = 0
         self.live_bytes = 0
+        self.leader = 0
 
     def write(self, phase: str, shape: tuple[int, int], first: int, keys: int, timed: bool = False) -> Report:
         """`timed`: ends after --seconds, even if keys remain."""
         flags = {
-            "endpoint": self.cluster.etcd_endpoint(0), "first": first, "keys": keys, "connections": shape[0], "pairs": shape[1],
-            "value-size": VALUE_BYTES_MIN, "value-size-max": VALUE_BYTES_MAX, "seed": sum(map(len, self.phases.values())),
+            "endpoint": self.cluster.etcd_endpoint(self.leader), "prefix": PREFIX, "first": first, "keys": keys,
+            "connections": shape[0], "pairs": shape[1], "value-size": VALUE_BYTES_MIN, "value-size-max": VALUE_BYTES_MAX,
+            "seed": sum(map(len, self.phases.values())),
         }
         if timed:
             flags["duration"] = f"{round(self.args.seconds * 1000)}ms"
-        command = [self.args.etcd_load, "fill", "--scatter", *(f"--{name}={value}" for name, value in flags.items())]
-        try:
-            report: Report = loads.run(command, STEP_SECONDS_MAX) | {"leader_moved": False}
-        finally:
-            # Fails with the log if a node has died.
-            self.cluster.memory_mib()
+        command = [self.args.etcd_load, "fill", "--scatter", "--compressible", *(f"--{name}={value}" for name, value in flags.items())]
+        report: Report = loads.run(command, STEP_SECONDS_MAX) | {"leader_moved": False}
         self.phases.setdefault(phase, []).append(report)
         script.say(f"  {phase}: {report['pairs_per_s']:,.0f} keys/s, longest write {report['latency_us_max'] / 1e6:.2f} s")
         return report
@@ -71,65 +78,119 @@ class Huge:
         self.figures[name] = value
         script.say(f"  {name}: {value}")
 
-    def load(self) -> None:
-        total = max(round(self.args.gigabytes * 1e9 / VALUE_BYTES_MEAN), 100)
-        empty = self.add("single puts, empty store", SINGLE, total // 10, timed=True)
-        for part in range(1, LOAD_PARTS + 1):
-            self.add(f"loading, part {part} of {LOAD_PARTS}", BULK, total * part // LOAD_PARTS - self.keys)
-        full = self.add("single puts, full store", SINGLE, total // 10, timed=True)
-        self.record("rate of single puts, full / empty store", f"{full['pairs_per_s'] / empty['pairs_per_s']:.2f}")
-        self.record("live keys and values, GB", f"{self.live_bytes / 1e9:.2f}")
-        overwritten = self.write("overwriting half", BULK, 0, self.keys // 2)
-        self.record_disk("right after overwriting", full["revision"], overwritten)
-        time.sleep(self.args.settle)
-        self.record_disk(f"{self.args.settle} s later", full["revision"], overwritten)
-        again = self.write("single puts, overwriting", SINGLE, self.keys // 2, total // 10, timed=True)
-        self.record("rate of single puts, overwriting / empty store", f"{again['pairs_per_s'] / empty['pairs_per_s']:.2f}")
+    def call(self, node: int, method: str, body: dict[str, object]) -> Report:
+        """Calls the etcd API."""
+        url = f"http://{self.cluster.etcd_endpoint(node)}/v3/{method}"
+        response: Report = clusters.wait_until(url, clusters.START_SECONDS_MAX, lambda: clusters.ask(url, body))
+        return response
 
-    def record_disk(self, moment: str, before: int, overwritten: Report) -> None:
-        """History is the old values that can still be read. The revisions after `before` replaced equal shares of them."""
-        oldest = clusters.wait_until("the status", clusters.START_SECONDS_MAX, lambda: self.cluster.status(0))["store"]["oldest_revision"]
-        history = overwritten["written_bytes"] * (overwritten["revision"] - max(oldest, before)) / (overwritten["revision"] - before)
-        used = usage.disk_bytes(os.path.join(self.cluster.directory, "node0"))
-        share = f"{used / (self.live_bytes + history):.2f} times the live data and {history / 1e9:.2f} GB of history"
-        self.record(f"on disk {moment}", f"{used / 1e9:.2f} GB, {share}")
+    def term(self) -> int:
+        return int(self.call(self.leader, "maintenance/status", {})["raftTerm"])
 
-    def restart(self) -> None:
-        self.record("peak memory before the kill, MiB", f"{self.cluster.memory_mib()[0][1]:.0f}")
-        self.cluster.processes[0].kill()
-        self.cluster.processes[0].wait(clusters.STOP_SECONDS_MAX)
-        begin = time.monotonic()
-        self.cluster.processes[0] = self.cluster.spawn(0)
-        clusters.wait_until("a write after the kill", STEP_SECONDS_MAX, self.accepts_writes, READY_POLL_SECONDS)
-        self.record("first write after kill -9, with the start of the container, s", f"{time.monotonic() - begin:.2f}")
+    def slow_syncs(self) -> int:
+        """Counts those of the leader's log since its start."""
+        with contextlib.closing(self.cluster.connect(self.leader, clusters.START_SECONDS_MAX)) as connection:
+            connection.request("GET", "/metrics")
+            page = connection.getresponse().read().decode()
+        buckets = dict(re.findall(r'^vaultdb_wal_fsync_duration_seconds_bucket\{le="(.*)"\} (\d+)', page, re.M))
+        return int(buckets["+Inf"]) - int(buckets[SLOW_SYNC_SECONDS])
 
-    def accepts_writes(self) -> bool:
-        if self.cluster.processes[0].poll() is not None:
-            raise clusters.Failed(f"the node exited\n{self.cluster.log_tails()}")
-        return clusters.ask(self.cluster.url(0, "/key"), {"k": "v"}) is not None
+    @contextlib.contextmanager
+    def step(self, name: str) -> Iterator[None]:
+        """Records what a step has cost, and fails if a node then lacks a key."""
+        self.leader = self.cluster.wait_leader()
+        begin, term, slow_syncs = time.monotonic(), self.term(), self.slow_syncs()
+        try:
+            yield
+        finally:
+            # This fails with the log if a node has died.
+            peak = max(peak for _, peak in self.cluster.memory_mib())
+        costs = [
+            f"{time.monotonic() - begin:.0f} s", f"{self.term() - term} elections",
+            f"{self.slow_syncs() - slow_syncs} syncs over {SLOW_SYNC_SECONDS} s", f"peak memory {peak:.0f} MiB",
+            f"{usage.disk_bytes(self.cluster.directory) / NODES / 1e9:.1f} GB on each disk",
+        ]
+        self.record(name, ", ".join(costs))
+        self.check_keys()
 
-    def join(self) -> None:
-        begin = time.monotonic()
-        self.cluster.nodes = 2
-        self.cluster.processes.append(self.cluster.spawn(1))
-        stopped = False
+    def check_keys(self) -> None:
+        # The keys end in digits, which sort before the colon.
+        first, end = (base64.b64encode(key.encode()).decode() for key in (PREFIX, PREFIX + ":"))
+        for node in range(NODES):
+            count = int(self.call(node, "kv/range", {"key": first, "range_end": end, "count_only": True}).get("count", 0))
+            if count != self.keys:
+                raise clusters.Failed(f"node {node} has {count} keys instead of {self.keys}")
+
+    @contextlib.contextmanager
+    def under_load(self, phase: str) -> Iterator[None]:
+        has_ended = threading.Event()
 
         def keep_writing() -> None:
             first = 0
-            while not stopped:
-                first += self.write("single puts during the join", BESIDE_JOIN, first, self.keys - first, timed=True)["written_keys"]
+            while not has_ended.is_set():
+                first += self.write(phase, BACKGROUND, first, self.keys - first, timed=True)["written_keys"]
                 first %= self.keys
 
         with concurrent.futures.ThreadPoolExecutor() as pool:
             writing = pool.submit(keep_writing)
             try:
-                clusters.wait_until("the second node is a voter", STEP_SECONDS_MAX, lambda: writing.done() or self.cluster.formed())
-                seconds = time.monotonic() - begin
+                yield
             finally:
-                stopped = True
+                has_ended.set()
             writing.result()
-        self.record("a second node is a voter after, s", f"{seconds:.1f} ({self.live_bytes / 2**20 / seconds:.0f} MiB/s of live data)")
-        self.record("peak memory of both nodes, MiB", ", ".join(f"{peak:.0f}" for _, peak in self.cluster.memory_mib()))
+
+    def load(self) -> None:
+        total = max(round(self.args.gigabytes * 1e9 / VALUE_BYTES_MEAN), 100)
+        with self.step("loading"):
+            empty = self.add("single puts, empty store", SINGLE, total // 10, timed=True)
+            for part in range(1, LOAD_PARTS + 1):
+                self.add(f"loading, part {part} of {LOAD_PARTS}", BULK, total * part // LOAD_PARTS - self.keys)
+            # The empty store had no compactions left over from a bulk load, either.
+            time.sleep(self.args.settle)
+            full = self.add("single puts, full store", SINGLE, total // 10, timed=True)
+        self.record("live keys and values, GB", f"{self.live_bytes / 1e9:.2f}")
+        self.record("rate of single puts, full / empty store", f"{full['pairs_per_s'] / empty['pairs_per_s']:.2f}")
+        with self.step("overwriting and compacting"):
+            overwritten = self.write("overwriting", BULK, 0, round(self.keys * self.args.overwrite))
+            self.call(self.leader, "kv/compaction", {"revision": overwritten["revision"]})
+            time.sleep(self.args.settle)
+            again = self.write("single puts, overwriting", SINGLE, self.keys // 2, total // 10, timed=True)
+        self.record("rate of single puts, overwriting / empty store", f"{again['pairs_per_s'] / empty['pairs_per_s']:.2f}")
+
+    def back_up(self) -> None:
+        """The command verifies the backup as it arrives, so it need not be kept."""
+        with self.step("backup"):
+            command = [self.args.vaultdb, "backup", "save", "-", "--endpoints", self.cluster.endpoint(self.leader)]
+            subprocess.run(command, stdout=subprocess.DEVNULL, timeout=STEP_SECONDS_MAX, check=True)
+
+    def kill(self, node: int) -> None:
+        self.cluster.processes[node].kill()
+        self.cluster.processes[node].wait(clusters.STOP_SECONDS_MAX)
+
+    def restart_all(self) -> None:
+        for node in range(NODES):
+            self.kill(node)
+        begin = time.monotonic()
+        for node in range(NODES):
+            self.cluster.restart(node)
+        clusters.wait_until("a write after the kill", STEP_SECONDS_MAX, self.accepts_writes, READY_POLL_SECONDS)
+        self.record("first write after kill -9 of all, with the start of the containers, s", f"{time.monotonic() - begin:.2f}")
+        self.check_keys()
+
+    def accepts_writes(self) -> bool:
+        return self.cluster.formed() and clusters.ask(self.cluster.url(0, "/key"), {"k": "v"}) is not None
+
+    def replace_disk(self) -> None:
+        with self.step("rebuilding a lost disk"), self.under_load("single puts during the rebuild"):
+            follower = 2 if self.leader == 1 else 1
+            self.kill(follower)
+            shutil.rmtree(os.path.join(self.cluster.directory, f"node{follower}"))
+            self.cluster.restart(follower)
+
+            def is_rebuilt() -> bool:
+                return self.cluster.formed() and clusters.ask(self.cluster.url(follower, "/readyz")) is not None
+
+            clusters.wait_until("the node is a voter again", STEP_SECONDS_MAX, is_rebuilt)
 
     def tables(self) -> list[str]:
         rows = []
@@ -145,25 +206,27 @@ class Huge:
 def main() -> None:
     arguments = script.Arguments(__doc__, "etcd-load", fast=True)
     arguments.number("gigabytes", "keys and values to load", 20.0, 0.01, 10_000, fast=1.0)
+    arguments.number("overwrite", "share of the keys to overwrite", 0.5, 0.01, 1)
     arguments.number("memory", "limit of each node in MiB", 1024, 64, 2**20)
     arguments.number("seconds", "longest length of a measurement of single puts", 15.0, 0.1, 3600, fast=2.0)
-    arguments.number("settle", "seconds without writes before the disk is measured again", 30, 0, 3600, fast=3)
+    arguments.number("settle", "seconds without writes between a bulk load and such a measurement", 30, 0, 3600, fast=3)
     args = arguments.parse_all()
     needed, free = DISK_FACTOR * args.gigabytes * 1e9 + DISK_RESERVE_BYTES, shutil.disk_usage(args.data).free
     if free < needed:
         raise clusters.Failed(f"{args.data} has {free / 1e9:.0f} GB free and needs {needed / 1e9:.0f}: lower --gigabytes")
     lines = [
         *machine.describe(args.data),
-        f"- {version(args.vaultdb)} with its defaults in containers of {args.memory} MiB; {args.gigabytes:g} GB of random values of"
+        f"- {version(args.vaultdb)} with its defaults in {NODES} containers of {args.memory} MiB; {args.gigabytes:g} GB of values of"
         f" {VALUE_BYTES_MIN:,} to {VALUE_BYTES_MAX:,} bytes in random key order; {SINGLE[0]} clients for single puts,"
-        f" {BESIDE_JOIN[0]} during the join",
+        f" {BACKGROUND[0]} during the rebuild",
     ]
-    huge = Huge(args, LimitedVaultDb(args.vaultdb, os.path.join(args.data, "nodes"), args.memory))
+    huge = Huge(args, LimitedVaultDb(args.vaultdb, NODES, os.path.join(args.data, "nodes"), args.memory))
     try:
         with huge.cluster:
             huge.load()
-            huge.restart()
-            huge.join()
+            huge.back_up()
+            huge.restart_all()
+            huge.replace_disk()
     finally:
         script.publish(args, [*lines, "", *huge.tables()], huge.phases | huge.figures)
 

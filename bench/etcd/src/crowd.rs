@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use etcd_client::{
@@ -12,6 +12,7 @@ use etcd_client::{
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 use serde_json::{json, Value};
+use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use vaultdb_bench::{cpu_time, digits, Keys, Plan, Report, Stats, Window};
 
@@ -20,6 +21,7 @@ use crate::connection::{connect, error_name, PAUSE};
 const SCANNED_KEYS: u64 = 10_000;
 const SMALL_RANGE_KEYS: u64 = 10;
 const WATCH_STREAMS: usize = 2_000;
+const ROUND_MAX: Duration = Duration::from_secs(10);
 /// It outlasts every run. The lease is revoked at the end.
 const LEASE_SECONDS: i64 = 3_600;
 
@@ -37,6 +39,8 @@ pub enum Kind {
     Ranges,
     /// Puts that 2,000 watch streams receive. The rate is that at which they arrive
     Watchers,
+    /// The same, but the next put waits until all streams have the last one
+    Rounds,
     /// Put a key, read the first one, and delete that
     Queue,
     /// Take and release one lock
@@ -48,8 +52,8 @@ pub async fn measure(plan: &Plan, kind: Kind, channels: usize) -> Result<Value, 
     for endpoint in plan.endpoints.iter().cycle().take(channels) {
         connections.push(connect(plan, endpoint).await?);
     }
-    let events = Rc::new(Cell::new(0));
-    if kind == Kind::Watchers {
+    let events = Rc::new(Events::default());
+    if matches!(kind, Kind::Watchers | Kind::Rounds) {
         open_watches(&connections, &events).await.map_err(|error| error.to_string())?;
     }
     let begin = Instant::now() + plan.warmup;
@@ -61,13 +65,13 @@ pub async fn measure(plan: &Plan, kind: Kind, channels: usize) -> Result<Value, 
         Xoshiro256PlusPlus::seed_from_u64(number).fill_bytes(&mut value);
         let (keys, sent) = (Keys::new(&plan.keys, number), Rc::clone(&sent));
         let busy =
-            Busy { kind, client: client.clone(), number, keys, key_count: plan.keys.count, value, sent };
+            Busy { kind, client: client.clone(), number, keys, key_count: plan.keys.count, value, sent, events: events.clone() };
         tasks.push(spawn_local(busy.run(window, stats.clone())));
     }
     tokio::time::sleep_until(window.begin.into()).await;
-    let (cpu_before, events_before) = (cpu_time(), events.get());
+    let (cpu_before, events_before) = (cpu_time(), events.count.get());
     tokio::time::sleep_until(window.end.into()).await;
-    let (cpu, events) = (cpu_time().saturating_sub(cpu_before), events.get() - events_before);
+    let (cpu, events) = (cpu_time().saturating_sub(cpu_before), events.count.get() - events_before);
     for task in tasks {
         task.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     }
@@ -78,7 +82,7 @@ pub async fn measure(plan: &Plan, kind: Kind, channels: usize) -> Result<Value, 
     Ok(report)
 }
 
-async fn open_watches(connections: &[Client], events: &Rc<Cell<usize>>) -> Result<(), Error> {
+async fn open_watches(connections: &[Client], events: &Rc<Events>) -> Result<(), Error> {
     for client in connections.iter().cycle().take(WATCH_STREAMS) {
         let mut stream =
             client.watch_client().watch("busy/", Some(WatchOptions::new().with_prefix())).await?;
@@ -86,11 +90,27 @@ async fn open_watches(connections: &[Client], events: &Rc<Cell<usize>>) -> Resul
         let events = events.clone();
         spawn_local(async move {
             while let Ok(Some(answer)) = stream.message().await {
-                events.set(events.get() + answer.events().len());
+                events.add(answer.events().len());
             }
         });
     }
     Ok(())
+}
+
+/// What all watch streams have received.
+#[derive(Default)]
+struct Events {
+    count: Cell<usize>,
+    round_ended: Notify,
+}
+
+impl Events {
+    fn add(&self, count: usize) {
+        self.count.set(self.count.get() + count);
+        if count > 0 && self.count.get().is_multiple_of(WATCH_STREAMS) {
+            self.round_ended.notify_one();
+        }
+    }
 }
 
 /// One request in flight.
@@ -103,6 +123,7 @@ struct Busy {
     value: Vec<u8>,
     /// By all clients together.
     sent: Rc<Cell<u64>>,
+    events: Rc<Events>,
 }
 
 impl Busy {
@@ -131,6 +152,11 @@ impl Busy {
         let own = format!("busy/{}", self.number);
         match self.kind {
             Kind::Puts | Kind::Watchers => self.client.put(own, self.value.clone(), None).await.map(drop),
+            Kind::Rounds => {
+                self.client.put(own, self.value.clone(), None).await?;
+                let ended = tokio::time::timeout(ROUND_MAX, self.events.round_ended.notified()).await;
+                ended.map_err(|_| Error::WatchError("a stream lacks an event".into()))
+            }
             Kind::Compares => {
                 let all_exist =
                     Compare::version(digits(0), CompareOp::Greater, 0).with_range(digits(SCANNED_KEYS));

@@ -1,4 +1,4 @@
-//! Writes many keys under a prefix, each once. The values are random bytes, which no store can compress.
+//! Writes many keys under a prefix, each once. By default, the values are random bytes, which no store can compress.
 
 use std::cell::{Cell, RefCell};
 use std::ops::{Range, RangeInclusive};
@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use vaultdb_bench::{cpu_time, digits, Plan, Report, Stats};
 
 use crate::connection::{connect_all, open_window, write};
+use crate::objects::object;
 
 /// A transaction takes no further value once it has this many bytes. etcd accepts 1.5 MiB.
 const TRANSACTION_BYTES: u64 = 512 * 1024;
@@ -27,6 +28,7 @@ pub struct Fill {
     pub value_bytes: RangeInclusive<u64>,
     pub pairs: usize,
     pub scatter: bool,
+    pub is_compressible: bool,
     /// Ends the run even if keys remain.
     pub duration: Option<Duration>,
 }
@@ -81,15 +83,21 @@ impl Run {
             && self.fill.duration.is_none_or(|duration| self.begin.elapsed() < duration)
         {
             let keys = self.take_keys();
-            let mut put = |(key, bytes): &(Vec<u8>, u64)| {
-                let mut value = vec![0; *bytes as usize];
-                rng.fill_bytes(&mut value);
-                TxnOp::put(key.clone(), value, None)
-            };
+            let mut put =
+                |(key, bytes): &(Vec<u8>, u64)| TxnOp::put(key.clone(), self.value(*bytes, &mut rng), None);
             let revision = write(&mut client, || keys.iter().map(&mut put).collect(), &self.stats).await?;
             self.revision.set(self.revision.get().max(revision));
         }
         Ok(())
+    }
+
+    fn value(&self, bytes: u64, rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
+        if self.fill.is_compressible {
+            return object(bytes as usize, rng);
+        }
+        let mut value = vec![0; bytes as usize];
+        rng.fill_bytes(&mut value);
+        value
     }
 
     /// The keys of the next transaction, with the sizes of their values.

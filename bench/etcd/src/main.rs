@@ -125,6 +125,9 @@ struct Args {
     /// fill: spread consecutive keys over the whole prefix
     #[arg(long)]
     scatter: bool,
+    /// fill: values compress to about half, like those of objects
+    #[arg(long)]
+    compressible: bool,
     /// count, page: read at this revision; 0 is the current one
     #[arg(long, value_name = "N", default_value_t = 0)]
     revision: i64,
@@ -206,6 +209,7 @@ async fn measure(args: &Args, plan: Plan) -> Result<Value, String> {
                 value_bytes: args.value_size..=args.value_size_max.unwrap_or(0).max(args.value_size),
                 pairs: args.pairs.max(1),
                 scatter: args.scatter,
+                is_compressible: args.compressible,
                 duration: args.duration,
             };
             fill::measure(&patient, args.channels, fill).await

@@ -137,18 +137,22 @@ impl Kind {
         [PREFIX.as_bytes(), self.name.as_bytes(), b"/default/", &digits(number as u64)].concat()
     }
 
-    /// Compresses to about half, and has nothing in common with any other value.
     fn value(&self, rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
-        let mut value = Vec::with_capacity(self.value_bytes + 2 * PIECE_BYTES);
-        let mut piece = [0; PIECE_BYTES];
-        while value.len() < self.value_bytes {
-            rng.fill_bytes(&mut piece);
-            value.extend_from_slice(&piece);
-            value.extend_from_slice(&piece);
-        }
-        value.truncate(self.value_bytes);
-        value
+        object(self.value_bytes, rng)
     }
+}
+
+/// Compresses to about half, and has nothing in common with any other value.
+pub fn object(bytes: usize, rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
+    let mut value = Vec::with_capacity(bytes + 2 * PIECE_BYTES);
+    let mut piece = [0; PIECE_BYTES];
+    while value.len() < bytes {
+        rng.fill_bytes(&mut piece);
+        value.extend_from_slice(&piece);
+        value.extend_from_slice(&piece);
+    }
+    value.truncate(bytes);
+    value
 }
 
 impl Run {
