@@ -49,7 +49,8 @@ async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_a
     let replaced = eventually("it gets a snapshot instead", || {
         (cluster.nodes[slow].status().transfer_totals.installed > 0).then_some(())
     });
-    write_until(&cluster, &[leader, fast], 16_000, Duration::ZERO, replaced).await;
+    // The link passes about 2,000 entries a second. On a busy machine, only large batches outrun it.
+    write_until(&cluster, &[leader, fast], 128_000, Duration::ZERO, replaced).await;
     cluster.faults.clear(None);
     cluster.put_among(&[leader, fast], "last", "v").await;
     assert_eq!(cluster.read(slow, "last", 5_000).await.unwrap().as_deref(), Some("v"));
