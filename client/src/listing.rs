@@ -24,7 +24,7 @@ pub struct Listing {
     revision: Revision,
     first_page: Option<Vec<Item>>,
     cursor: Option<String>,
-    /// The cursor is valid only at this endpoint.
+    /// This endpoint has the view that the cursor names. Others serve its pages from their history.
     endpoint: usize,
     /// The last key or folder that was returned.
     last: Bytes,
@@ -86,11 +86,14 @@ impl Listing {
             Err(error)
                 if error.code() == Some("cursor_expired") && self.resumes < RESUMES_WITHOUT_PROGRESS_MAX =>
             {
-                self.resume(request).await.inspect(|_| self.resumes += 1)?
+                let resumed = self.resume(request).await?;
+                self.resumes += 1;
+                self.endpoint = resumed.endpoint;
+                resumed
             }
             served => served?,
         };
-        (self.cursor, self.endpoint) = (served.answer.next, served.endpoint);
+        self.cursor = served.answer.next;
         Ok(served.answer.items)
     }
 

@@ -59,23 +59,25 @@ class Listing:
         self._nodes = nodes
         self._route = route
         self._parameters = parameters | {"consistency": "stale" if stale else None}
-        self._previous: Answer | None = None
+        # The response that began the cursor. Its node has the view, and others serve the pages from their history.
+        self._origin: Answer | None = None
         self._cursor: str | None = None
         self._revision = 0
         self._last_key = b""
         self._resumes = 0
 
     async def next_page(self) -> Page | None:
-        if self._previous and self._cursor is None:
+        if self._origin and self._cursor is None:
             return None
         try:
-            self._previous = await self._nodes.request(self._request(cursor=self._cursor))
+            answer = await self._nodes.request(self._request(cursor=self._cursor))
+            self._origin = self._origin or answer
         except NotApplied as error:
-            if error.code != "cursor_expired" or self._previous is None or self._resumes >= _RESUMES_WITHOUT_PROGRESS_MAX:
+            if error.code != "cursor_expired" or self._origin is None or self._resumes >= _RESUMES_WITHOUT_PROGRESS_MAX:
                 raise
             self._resumes += 1
-            self._previous = await self._resume(self._previous)
-        page = self._previous.json()
+            answer = self._origin = await self._resume(self._origin)
+        page = answer.json()
         self._cursor, self._revision = page["next"], page["revision"]
         # A listing that was resumed begins with the last key.
         items = [item for item in page["items"] if field(item, "key") > self._last_key]
@@ -84,7 +86,7 @@ class Listing:
             self._resumes = 0
         return items
 
-    async def _resume(self, previous: Answer) -> Answer:
+    async def _resume(self, origin: Answer) -> Answer:
         """Goes on from the revision, for a node of another release or a recovered cluster, which refuse the cursor."""
         try:
             answer = await self._nodes.request(self._request(revision=self._revision, start=self._last_key))
@@ -92,9 +94,9 @@ class Listing:
             if error.code == "compacted":
                 # The node with the view may only have been slow, and it needs no history.
                 with contextlib.suppress(NotApplied):
-                    return await self._nodes.only(previous.endpoint).request(self._request(cursor=self._cursor))
+                    return await self._nodes.only(origin.endpoint).request(self._request(cursor=self._cursor))
             raise
-        answer.check_continues(previous)
+        answer.check_continues(origin)
         return answer
 
     def _request(self, **position: Parameter) -> Request:
