@@ -21,6 +21,7 @@ import machine
 import script
 import usage
 from containers import LimitedVaultDb
+from endpoint import Endpoint
 from tables import errors, table, version
 from usage import Report
 
@@ -186,11 +187,8 @@ class Huge:
             self.kill(follower)
             shutil.rmtree(os.path.join(self.cluster.directory, f"node{follower}"))
             self.cluster.restart(follower)
-
-            def is_rebuilt() -> bool:
-                return self.cluster.formed() and clusters.ask(self.cluster.url(follower, "/readyz")) is not None
-
-            clusters.wait_until("the node is a voter again", STEP_SECONDS_MAX, is_rebuilt)
+            node = Endpoint("127.0.0.1", self.cluster.client_port + follower, clusters.ASK_SECONDS_MAX)
+            clusters.wait_until("the node is a voter again", STEP_SECONDS_MAX, lambda: self.cluster.formed() and node.is_ready())
 
     def tables(self) -> list[str]:
         rows = []
