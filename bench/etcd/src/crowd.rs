@@ -64,8 +64,16 @@ pub async fn measure(plan: &Plan, kind: Kind, channels: usize) -> Result<Value, 
         let mut value = vec![0; plan.value_bytes];
         Xoshiro256PlusPlus::seed_from_u64(number).fill_bytes(&mut value);
         let (keys, sent) = (Keys::new(&plan.keys, number), Rc::clone(&sent));
-        let busy =
-            Busy { kind, client: client.clone(), number, keys, key_count: plan.keys.count, value, sent, events: events.clone() };
+        let busy = Busy {
+            kind,
+            client: client.clone(),
+            number,
+            keys,
+            key_count: plan.keys.count,
+            value,
+            sent,
+            events: events.clone(),
+        };
         tasks.push(spawn_local(busy.run(window, stats.clone())));
     }
     tokio::time::sleep_until(window.begin.into()).await;
