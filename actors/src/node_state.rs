@@ -273,7 +273,10 @@ impl NodeState {
 /// Of several components with one name the worst determines the health, and restarts add up.
 fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
     let states = parts.iter().map(|part| part.health_since_ms());
-    let worst = states.reduce(|worst, next| if next.0.health > worst.0.health { next } else { worst });
+    // A part that is still starting counts as failed, but must not hide the real failure of another.
+    let severity = |state: &HealthState| (state.health, state.activity != Activity::Starting);
+    let worst =
+        states.reduce(|worst, next| if severity(&next.0) > severity(&worst.0) { next } else { worst });
     let (HealthState { health, reason, findings, activity }, since_ms) =
         worst.expect("a chunk is never empty");
     ComponentHealth {
@@ -285,5 +288,21 @@ fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
         findings,
         is_starting: activity == Activity::Starting,
         mailbox_delay: parts.iter().filter_map(|part| part.mailbox_delay()).max(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_that_is_starting_hides_no_failure() {
+        let starting = ComponentState::new(ComponentId::Store(0), HealthState::starting());
+        let failed = ComponentState::new(ComponentId::Store(1), HealthState::failed("panicked"));
+        for parts in [[&starting, &failed], [&failed, &starting]] {
+            let merged = merge_health(&parts);
+            assert_eq!(merged.reason.as_deref(), Some("panicked"));
+            assert!(!merged.is_starting);
+        }
     }
 }

@@ -89,7 +89,7 @@ impl fmt::Display for ComponentId {
     }
 }
 
-/// The reason given for a component that was not checked yet.
+/// The reason given for a component that was not started or checked yet.
 pub(crate) const STARTING: &str = "the node is starting";
 
 /// Health, with the reason unless healthy.
@@ -104,7 +104,7 @@ pub(crate) struct HealthState {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// The component was not checked yet.
+    /// The component was not started or checked yet.
     Starting,
     Running,
     /// The node has quarantined its data, and takes those of its peers.

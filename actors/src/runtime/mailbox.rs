@@ -32,7 +32,7 @@ impl<A: Actor> Clone for Mailbox<A> {
 
 impl<A: Actor> Mailbox<A> {
     pub fn new(id: ComponentId) -> Self {
-        let state = ComponentState::new(id, HealthState::failed("not started yet"));
+        let state = ComponentState::new(id, HealthState::starting());
         Self { addr: Arc::default(), state }
     }
 

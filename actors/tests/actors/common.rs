@@ -132,7 +132,8 @@ impl Drop for TestNode {
 }
 
 impl TestNode {
-    pub async fn start(options: Options) -> Self {
+    /// A node whose consensus has not started yet.
+    pub fn starting(options: Options) -> Self {
         // Fails if another test in this process did it before.
         let _ = env_logger::builder().is_test(true).try_init();
         let fake = FakeNode::leading();
@@ -140,8 +141,12 @@ impl TestNode {
             NodeInfo { name: "node0".into(), haddr: "h:1".into(), raddr: "r:1".into(), version: "test" };
         let system = Arc::new(System::start(info, options));
         let worker = system.handle().worker();
-        system.attach_replica(fake.clone());
-        let node = Self { fake, system, worker };
+        Self { fake, system, worker }
+    }
+
+    pub async fn start(options: Options) -> Self {
+        let node = Self::starting(options);
+        node.system.attach_replica(node.fake.clone());
         until("all components are healthy", || async {
             node.worker.status().await.health.components.iter().all(|c| c.reason.is_none())
         })

@@ -33,6 +33,23 @@ async fn wait_for_recovery(node: &TestNode, component: &str) {
     assert!(node.has_event(component, EventKind::Recovered), "{component}");
 }
 
+/// The supervisor starts these actors some time after consensus, and `/readyz` may describe them in between.
+#[actix::test]
+async fn an_actor_is_starting_until_the_supervisor_starts_it() {
+    let node = TestNode::starting(options());
+    // The latest report may be older than the worker.
+    until("the actors of the worker are reported", || async {
+        node.worker.status().await.health.components.iter().any(|component| component.name == "watch")
+    })
+    .await;
+    let components = node.worker.status().await.health.components;
+    for name in ["raft", "dispatcher", "store", "watch"] {
+        let component = components.iter().find(|component| component.name == name).unwrap();
+        assert_eq!(component.state, Health::Failed, "{name}");
+        assert!(component.is_starting, "{component:?}");
+    }
+}
+
 /// With default options a hung actor is detected within a second.
 #[actix::test]
 async fn a_hung_actor_is_detected_in_time() {
