@@ -177,3 +177,23 @@ async fn a_watch_gives_up_on_streams_that_always_break() {
     let mut watch = cluster(&[&node.address]).watch_key("a", WatchOptions::default()).await.unwrap();
     assert_eq!(watch.next().await.unwrap_err().code(), Some("internal"));
 }
+
+/// The second node serves one page from its history, which is then compacted.
+#[tokio::test]
+async fn a_listing_returns_to_the_node_with_its_view() {
+    let first_page = (200, r#"{"items":[{"key":"a"}],"next":"after-a","revision":7}"#);
+    let second_page = (200, r#"{"items":[{"key":"b"}],"next":"after-b","revision":7}"#);
+    let last_page = (200, r#"{"items":[{"key":"c"}],"next":null,"revision":7}"#);
+    let expired = (410, r#"{"code":"cursor_expired","detail":""}"#);
+    let compacted = (410, r#"{"code":"compacted","detail":""}"#);
+    let with_view = serve(&[first_page, DISCONNECT, last_page]).await;
+    let other = serve(&[second_page, expired, compacted]).await;
+
+    let mut listing = cluster(&[&with_view.address, &other.address]).list_keys("").await.unwrap();
+    for key in ["a", "b", "c"] {
+        assert_eq!(listing.next_page().await.unwrap().unwrap()[0].key, key);
+    }
+    assert_eq!(listing.next_page().await, Ok(None));
+    assert_eq!(other.heads.lock().len(), 3);
+    assert!(with_view.heads.lock()[2].contains("cursor=after-b"));
+}
