@@ -250,7 +250,7 @@ impl Running {
                 answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
             Request::CanLead(offer) => verdict(can_lead(&self.context, &self.proposer.backlog, offer).await),
-            Request::CallBack => verdict(call_back(&self.context, caller.node).await),
+            Request::CallBack => call_back(&self.context, caller.node).await,
             Request::CanReplace => {
                 verdict(can_replace(&self.context, &self.proposer.backlog, caller.node).await)
             }

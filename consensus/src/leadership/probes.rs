@@ -119,20 +119,19 @@ async fn find_replacement(context: &Context) -> Option<NodeId> {
     None
 }
 
-/// Responds to [`Request::CallBack`]. Only the leader gets a refusal, because a deposed one would resign for it. Any other caller
-/// learns of a failure by its time limit.
-pub async fn call_back(context: &Context, caller: NodeId) -> Result<(), &'static str> {
+/// Responds to [`Request::CallBack`]. Only the leader gets a refusal, because a deposed one would resign for it.
+pub async fn call_back(context: &Context, caller: NodeId) -> Response {
     let leads = || context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller);
     let is_from_leader = leads();
     let answer = context.call_peer(caller, Request::Ping, context.timing.election_timeout_ms_max).await;
-    if !is_from_leader {
-        if answer.is_none() {
-            tokio::time::sleep(context.timing.election_timeout_max()).await;
-        }
-        return Ok(());
+    if is_from_leader {
+        context.network_fault.note_call_of_leader(answer.is_none() && leads(), Instant::now());
     }
-    context.network_fault.note_call_of_leader(answer.is_none() && leads(), Instant::now());
-    answer.map(drop).ok_or("it cannot call the leader")
+    match answer {
+        Some(_) => Response::Done,
+        None if is_from_leader => Response::Refused("it cannot call the leader".into()),
+        None => Response::CALLER_UNREACHABLE,
+    }
 }
 
 /// Responds to [`Request::CanReplace`].

@@ -149,7 +149,7 @@ pub(super) fn voters_in_contact(context: &Context) -> (Vec<Voter>, u64) {
     (ids.into_iter().filter_map(describe).collect(), index_of(&metrics.local_committed))
 }
 
-/// From here on, this node accepts no writes in its term.
+/// A leader accepts no more writes in its term after this call. On any other node, the call does nothing.
 pub(super) async fn begin_transfer(context: &Context, target: NodeId) -> Result<(), AdminError> {
     assert_ne!(target, context.me.id, "a leader transfers leadership to itself");
     let Leadership { term, is_local, .. } = *context.leadership();

@@ -236,7 +236,8 @@ pub enum Request {
     },
     /// A ping that needs large packets.
     Probe(Bytes),
-    /// The receiver pings the caller. If the ping fails, its leader gets `Refused`, and any other caller a late `Done`.
+    /// The receiver pings the caller. If the ping fails, its leader gets `Refused`, and any other caller
+    /// [`Response::CALLER_UNREACHABLE`].
     CallBack,
     /// Answered with `Done` if the receiver's storage works, and its large messages reach a majority without the caller.
     CanReplace,
@@ -320,6 +321,11 @@ pub enum Response {
     Alarms(Alarms),
     Report(Bytes),
     Status(Box<PeerStatus>),
+}
+
+impl Response {
+    /// The receiver has no address at which it reaches the caller. This is no variant of its own, because release 0.7.0 must decode it.
+    pub const CALLER_UNREACHABLE: Self = Self::Ip(None);
 }
 
 pub type Reader = FramedRead<Box<dyn AsyncRead + Send + Unpin>, FrameCodec>;

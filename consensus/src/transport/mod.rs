@@ -16,7 +16,7 @@ pub(crate) mod server;
 pub(crate) mod tcp;
 mod votes;
 
-/// For tests that must cover every request.
+/// Tests use these to speak the protocol themselves.
 #[doc(hidden)]
-pub use message::Request;
+pub use message::{Request, Response};
 pub use tcp::{Accept, Connection, Dial, Tcp, TcpAccept};

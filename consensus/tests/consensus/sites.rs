@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use vaultdb_consensus::transport::{Request, Response};
 use vaultdb_consensus::{Consensus, Site, Timing};
+use vaultdb_kit::clusters::rough_peer::RoughPeer;
 use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan, PRIORITY_DELAY};
 use vaultdb_kv::{AdminError, DiskThresholds, DiskUsage};
 
@@ -86,6 +88,19 @@ async fn leadership_does_not_return_to_a_node_that_most_cannot_call() {
     assert_keeps_leading(&cluster, 3).await;
     cluster.heal();
     wait_until_leads(&cluster, 4).await;
+    cluster.stop().await;
+}
+
+/// The caller is the tiebreaker, because it does not lead. It waits for the response longer than any node would.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_is_told_that_it_cannot_be_called_back() {
+    let cluster = start(Plan::default()).await;
+    let caller = cluster.nodes[0].status().node.id;
+    let peer = RoughPeer { cluster: &cluster, dialler: cluster.pipes.dialler("caller:1") };
+    cluster.mute(1, 0);
+    let response = peer.ask(caller, 1, Request::CallBack).await.unwrap();
+    assert_eq!(postcard::from_bytes(&response), Ok(Response::CALLER_UNREACHABLE));
+    cluster.unmute(1, 0);
     cluster.stop().await;
 }
 
