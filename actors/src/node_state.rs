@@ -274,7 +274,8 @@ impl NodeState {
 fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
     let states = parts.iter().map(|part| part.health_since_ms());
     // A part that is still starting counts as failed, but must not hide the real failure of another.
-    let severity = |state: &HealthState| (state.health, state.activity != Activity::Starting);
+    let has_started = |state: &HealthState| state.activity != Activity::Starting;
+    let severity = |state: &HealthState| (state.health, has_started(state));
     let worst =
         states.reduce(|worst, next| if severity(&next.0) > severity(&worst.0) { next } else { worst });
     let (HealthState { health, reason, findings, activity }, since_ms) =
