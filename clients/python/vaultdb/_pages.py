@@ -76,7 +76,8 @@ class Listing:
             if error.code != "cursor_expired" or self._origin is None or self._resumes >= _RESUMES_WITHOUT_PROGRESS_MAX:
                 raise
             self._resumes += 1
-            answer = self._origin = await self._resume(self._origin)
+            answer = await self._resume(self._origin)
+            self._origin = answer
         page = answer.json()
         self._cursor, self._revision = page["next"], page["revision"]
         # A listing that was resumed begins with the last key.
