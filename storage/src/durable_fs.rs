@@ -105,6 +105,13 @@ pub(crate) fn names(dir: &Path) -> Result<Vec<String>, StorageError> {
     Ok(names)
 }
 
+/// Adds up the sizes of the files that are directly in `dir`.
+pub(crate) fn file_bytes(dir: &Path) -> Result<u64, StorageError> {
+    // A file may have been removed since it was listed.
+    let size = |name: &String| fs::metadata(dir.join(name)).map_or(0, |file| file.len());
+    Ok(names(dir)?.iter().map(size).sum())
+}
+
 /// Turns the error that `path` does not exist into `None`.
 pub(crate) fn if_exists<T>(path: &Path, read: io::Result<T>) -> Result<Option<T>, StorageError> {
     match read {

@@ -86,6 +86,8 @@ const VALUE: u8 = 0x02;
 const COPIED_VALUE: u8 = 0x03;
 /// Sorts after everything under [`DATA`].
 const AFTER_DATA: &[u8] = &[VALUE];
+/// This key sorts after all others, and never has a value.
+pub(crate) const UNUSED: &[u8] = &[0xff];
 /// The version byte of metadata and values. Every write contains the applied log id, so that an older version of VaultDB
 /// notices a newer one when it opens the store.
 const FORMAT: u8 = 1;

@@ -199,8 +199,7 @@ impl WriteBehindEngine {
     /// Frees the disk space of removed data. Its history is all before revision `below`.
     pub(crate) fn reclaim(&self, below: Revision) -> Result<(), StorageError> {
         let (live, _) = self.shared.summaries.read().measure(&KeyBounds::default());
-        let RocksEngine { db, garbage, .. } = &self.shared.rocks;
-        garbage.reclaim(db, below, live.bytes)
+        self.shared.rocks.reclaim(below, live.bytes)
     }
 
     /// For how long the oldest write has been waiting for RocksDB. Reads only memory.
@@ -222,6 +221,7 @@ impl Shared {
             }
             let mut written = self.write_buffered(None);
             if written.is_ok() && surveyed.elapsed() >= WRITE_INTERVAL {
+                self.rocks.postponement.end_if_room(&self.rocks.db);
                 written = self.survey(SURVEY_BYTES_MAX);
                 surveyed = Instant::now();
             }

@@ -1,13 +1,16 @@
 //! Removes compacted history from the database, and frees its disk space.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
-use rocksdb::{WriteBatch, DB};
+use parking_lot::Mutex;
+use rocksdb::{Options, WriteBatch, DB};
 use vaultdb_kv::disk_budget::SHARE_BYTES_MIN;
 use vaultdb_kv::{KeyBounds, Revision};
 
 use super::budgeted::BudgetedDb;
-use super::{event_blocks, metadata};
+use super::{compactions, event_blocks, metadata};
+use crate::disk_space::is_disk_full;
 use crate::engine::interface::CleanupStep;
 use crate::engine::key_layout;
 use crate::error::StorageError;
@@ -19,6 +22,8 @@ const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 const REWRITE_FACTOR_MAX: u64 = 3;
 /// Whatever that costs, removed data takes at most this part of the room on the disk.
 const ROOM_DIVISOR: u64 = 2;
+/// A compaction that does not fit fills the disk for a second. Unless more data is removed, it is tried again only after this time.
+const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 
 /// What was removed but may still take disk space. The size of removed values is in the database.
 pub(crate) struct Garbage {
@@ -26,12 +31,19 @@ pub(crate) struct Garbage {
     event_bytes: AtomicU64,
     /// The records that removed events have replaced are about as large as the events.
     record_bytes: AtomicU64,
+    /// When a retry was last prepared, unless data was removed since.
+    retried: Mutex<Option<Instant>>,
 }
 
 impl Default for Garbage {
     /// What an earlier process has left is unknown. It counts as just enough to be freed on a full disk.
     fn default() -> Self {
-        Self { has_staging: false.into(), event_bytes: 0.into(), record_bytes: SHARE_BYTES_MIN.into() }
+        Self {
+            has_staging: false.into(),
+            event_bytes: 0.into(),
+            record_bytes: SHARE_BYTES_MIN.into(),
+            retried: Mutex::default(),
+        }
     }
 }
 
@@ -39,6 +51,7 @@ impl Garbage {
     /// Nothing else may be written meanwhile.
     pub(crate) fn clean(&self, db: &BudgetedDb, step: &CleanupStep) -> Result<(), StorageError> {
         db.write_batch(&encode(db, step)?)?;
+        *self.retried.lock() = None;
         if let CleanupStep::RemoveEvents { bytes, .. } = step {
             self.event_bytes.fetch_add(*bytes, Ordering::Relaxed);
             self.record_bytes.fetch_add(*bytes, Ordering::Relaxed);
@@ -47,37 +60,56 @@ impl Garbage {
     }
 
     /// Frees the disk space of removed data, which an idle database would keep. Its history is all before revision `below`. What
-    /// fails is tried again by the next call. Writes go on meanwhile, but no cleanup.
+    /// fails is tried again by the next call. Writes go on meanwhile, but no cleanup. Returns `false` if a compaction has failed.
     pub(crate) fn reclaim(
         &self,
         db: &BudgetedDb,
         below: Revision,
         live_bytes: u64,
-    ) -> Result<(), StorageError> {
-        let Garbage { has_staging, event_bytes, record_bytes } = self;
+    ) -> Result<bool, StorageError> {
+        let Garbage { has_staging, event_bytes, record_bytes, .. } = self;
         let garbage_bytes_max = db.disk.share_of_room(ROOM_DIVISOR);
-        let compact = |first: &[u8], end: &[u8]| db.compact(Some(first), Some(end));
+        let mut is_complete = true;
+        let mut compact = |first: &[u8], end: Option<&[u8]>| -> Result<bool, StorageError> {
+            let is_done = db.compact(Some(first), end)?;
+            is_complete &= is_done;
+            Ok(is_done)
+        };
         if has_staging.swap(false, Ordering::Relaxed)
-            && !compact(key_layout::STAGED, key_layout::AFTER_STAGED)?
+            && !compact(key_layout::STAGED, Some(key_layout::AFTER_STAGED))?
         {
             has_staging.store(true, Ordering::Relaxed);
         }
         let [first, end] = [0, below].map(|revision| key_layout::event_key(Position::first_of(revision)));
-        if event_bytes.load(Ordering::Relaxed) >= RECLAIM_BYTES_MIN && compact(&first, &end)? {
+        if event_bytes.load(Ordering::Relaxed) >= RECLAIM_BYTES_MIN && compact(&first, Some(&end))? {
             event_bytes.store(0, Ordering::Relaxed);
         }
         let value_bytes_max = (live_bytes / REWRITE_FACTOR_MAX).clamp(RECLAIM_BYTES_MIN, garbage_bytes_max);
         let newest = key_layout::value_key(Position::first_of(below));
-        if removed_bytes(db)? >= value_bytes_max && db.compact(Some(&newest), None)? {
+        if removed_bytes(db)? >= value_bytes_max && compact(&newest, None)? {
             let mut batch = WriteBatch::default();
             batch.delete(key_layout::REMOVED_BYTES);
             db.write_batch(&batch)?;
         }
         let (first, end) = key_layout::data_bounds(&KeyBounds::default());
-        if record_bytes.load(Ordering::Relaxed) >= garbage_bytes_max && compact(&first, &end)? {
+        if record_bytes.load(Ordering::Relaxed) >= garbage_bytes_max && compact(&first, Some(&end))? {
             record_bytes.store(0, Ordering::Relaxed);
         }
-        db.merge_small_files()
+        Ok(is_complete)
+    }
+
+    /// Sees to it that RocksDB does not refuse the compactions of a later [`Garbage::reclaim`] untried.
+    pub(super) fn prepare_retry(&self, db: &DB, options: &Options) -> Result<(), StorageError> {
+        if self.retried.lock().is_some_and(|retried| retried.elapsed() < RETRY_INTERVAL) {
+            return Ok(());
+        }
+        match compactions::end_caution(db, options) {
+            Ok(true) => *self.retried.lock() = Some(Instant::now()),
+            Err(error) if !is_disk_full(&error) => return Err(error),
+            // The files of the failed compaction may still fill the disk. The next call tries again.
+            Ok(false) | Err(_) => {}
+        }
+        Ok(())
     }
 }
 

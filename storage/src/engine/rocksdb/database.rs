@@ -10,12 +10,13 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, DB};
-use vaultdb_kv::{Value, Versions};
+use vaultdb_kv::{Revision, Value, Versions};
 
 use super::batch::Batch;
 use super::budgeted::BudgetedDb;
 use super::bulk::{self, BulkWriter, BULK_DIR};
 use super::cleaning::Garbage;
+use super::compactions::Postponement;
 use super::scan::read_options;
 use super::{manifest, metadata, settings, staging, survey};
 use crate::durable_fs::{self, OwnedDir};
@@ -46,6 +47,7 @@ pub(crate) struct RocksEngine {
     writes: AtomicU64,
     metadata_writes: AtomicU64,
     pub(crate) garbage: Garbage,
+    pub(crate) postponement: Postponement,
 }
 
 impl RocksEngine {
@@ -64,18 +66,21 @@ impl RocksEngine {
 
     pub(crate) fn open(options: &Options, dir: &Path) -> Result<Self, StorageError> {
         manifest::check(dir)?;
-        let db = BudgetedDb::new(DB::open(options, dir).map_err(|error| open_error(dir, error))?);
+        let mut options = options.clone();
+        let postponement = Postponement::begin(&mut options, dir);
+        let db = BudgetedDb::new(DB::open(&options, dir).map_err(|error| open_error(dir, error))?);
         durable_fs::remove_leftover(&dir.join(BULK_DIR));
         staging::discard_leftovers(&db, &db.write_options)?;
         Ok(Self {
             db,
             dir: OwnedDir::new(dir.to_path_buf(), true),
-            options: options.clone(),
+            options,
             read_options: read_options(true),
             memory_only: read_options(false),
             writes: AtomicU64::new(0),
             metadata_writes: AtomicU64::new(0),
             garbage: Garbage::default(),
+            postponement,
         })
     }
 
@@ -213,6 +218,14 @@ impl RocksEngine {
         self.db.write_batch(&batch)
     }
 
+    /// See [`Garbage::reclaim`].
+    pub(crate) fn reclaim(&self, below: Revision, live_bytes: u64) -> Result<(), StorageError> {
+        match self.garbage.reclaim(&self.db, below, live_bytes)? {
+            true => self.db.merge_small_files(),
+            false => self.garbage.prepare_retry(&self.db, &self.options),
+        }
+    }
+
     /// For changes that no log entry repeats after a crash.
     pub(crate) fn write_durably(&self, batch: WriteBatch) -> Result<(), StorageError> {
         self.db.write_batch(&batch)?;
@@ -237,10 +250,7 @@ impl RocksEngine {
     }
 
     pub(crate) fn disk_bytes(&self) -> Result<u64, StorageError> {
-        let dir = self.dir.path();
-        // A compaction may have removed the file since it was listed.
-        let size = |name: &String| std::fs::metadata(dir.join(name)).map_or(0, |file| file.len());
-        Ok(durable_fs::names(&dir)?.iter().map(size).sum())
+        durable_fs::file_bytes(&self.dir.path())
     }
 
     /// RocksDB counts every write in a memtable as a key. The applied id is written with every batch and would

@@ -4,6 +4,7 @@ mod batch;
 pub(crate) mod budgeted;
 pub(crate) mod bulk;
 mod cleaning;
+mod compactions;
 pub(crate) mod conversion;
 pub(crate) mod database;
 pub(super) mod event_blocks;

@@ -1,0 +1,152 @@
+//! Keeps RocksDB's compactions from blocking the recovery from a full disk.
+//!
+//! A compaction that finds the disk full does harm in two ways:
+//!
+//! - It keeps its unfinished files for a second. A flush fails meanwhile, and RocksDB then refuses all writes for five seconds.
+//! - RocksDB turns *cautious*: it refuses each compaction unless twice its input is free. That includes the compactions of deleted
+//!   data, which would write almost nothing and free the disk.
+
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rocksdb::{BottommostLevelCompaction, CompactOptions, Options, SstFileWriter, DB};
+
+use super::budgeted::BudgetedDb;
+use crate::disk_space::DiskSpace;
+use crate::durable_fs;
+use crate::engine::key_layout;
+use crate::error::StorageError;
+
+/// This file exists briefly in the directory of the database.
+const TINY_TABLE: &str = "tiny-table";
+
+/// Postpones the automatic compactions of a database that is opened on a nearly full disk.
+///
+/// RocksDB would start one at once. The little space of a start must first take the entries that are applied again.
+pub(crate) struct Postponement {
+    is_active: AtomicBool,
+}
+
+impl Postponement {
+    /// Changes the options with which the database in `dir` is about to be opened. The size of its next compaction is not known yet,
+    /// but it is at most the size of the database.
+    pub(super) fn begin(options: &mut Options, dir: &Path) -> Self {
+        let is_active = match (DiskSpace::of(dir), durable_fs::file_bytes(dir)) {
+            (Ok(space), Ok(database_bytes)) => space.free_bytes < database_bytes,
+            // The directory is new, or RocksDB will report what is wrong with it.
+            _ => false,
+        };
+        options.set_disable_auto_compactions(is_active);
+        Self { is_active: is_active.into() }
+    }
+
+    /// Ends the postponement once the next compaction fits, and at the latest when the node accepts values.
+    pub(crate) fn end_if_room(&self, db: &BudgetedDb) {
+        if !self.is_active.load(Ordering::Relaxed) {
+            return;
+        }
+        let needed_bytes = db.disk.store().headroom_bytes;
+        if db.disk.usage().is_some_and(|usage| usage.read_only && usage.free_bytes < needed_bytes) {
+            return;
+        }
+        match db.set_options(&[("disable_auto_compactions", "false")]) {
+            Ok(()) => self.is_active.store(false, Ordering::Relaxed),
+            Err(error) => log::warn!("cannot turn on RocksDB's compactions: {error} (retrying)"),
+        }
+    }
+}
+
+/// Makes a cautious database try compactions again, within five seconds. Returns `false` if less than a memtable is free.
+///
+/// RocksDB's C API has no call for this. But RocksDB stays cautious only until the input of the last compaction that it has admitted
+/// would fit on the disk. So this function runs a tiny compaction, which changes no data.
+pub(super) fn end_caution(db: &DB, options: &Options) -> Result<bool, StorageError> {
+    // The table of a refused attempt is still in the database.
+    if !has_tiny_table(db)? {
+        add_tiny_table(db, options)?;
+    }
+    let mut forced = CompactOptions::default();
+    forced.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+    db.compact_range_opt(Some(key_layout::UNUSED), Some(key_layout::UNUSED), &forced);
+    Ok(!has_tiny_table(db)?)
+}
+
+fn has_tiny_table(db: &DB) -> Result<bool, StorageError> {
+    Ok(db.live_files()?.iter().any(|file| file.start_key.as_deref() == Some(key_layout::UNUSED)))
+}
+
+/// Adds a table that deletes one unused key. It overlaps no other table, so it is compacted alone. A flush could not ensure that.
+fn add_tiny_table(db: &DB, options: &Options) -> Result<(), StorageError> {
+    let path = db.path().join(TINY_TABLE);
+    let mut table = SstFileWriter::create(options);
+    table.open(&path)?;
+    table.delete(key_layout::UNUSED)?;
+    table.finish()?;
+    // RocksDB copies the file, so the next attempt may overwrite one that a crash has left.
+    db.ingest_external_file(vec![&path])?;
+    fs::remove_file(&path).map_err(StorageError::cannot("remove", &path))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::time::Duration;
+
+    use vaultdb_kv::{DiskThresholds, DiskUsage, StoreSpace};
+
+    use super::super::database::RocksEngine;
+    use super::super::settings;
+    use super::*;
+    use crate::options::StoreOptions;
+
+    const FLUSHES: usize = 5;
+
+    fn level_0_files(engine: &RocksEngine) -> usize {
+        engine.wait_for_compactions(Duration::from_secs(60)).unwrap();
+        engine.db.live_files().unwrap().iter().filter(|file| file.level == 0).count()
+    }
+
+    #[test]
+    fn compactions_wait_until_they_fit_or_values_are_accepted() {
+        for (free_bytes, read_only, files_left) in [(99, true, FLUSHES), (100, true, 0), (99, false, 0)] {
+            let dir = tempfile::tempdir().unwrap();
+            // A sparse file makes the database look as large as its disk.
+            let disk_bytes = DiskSpace::of(dir.path()).unwrap().total_bytes;
+            fs::File::create(dir.path().join("sparse")).unwrap().set_len(disk_bytes + 1).unwrap();
+            let engine =
+                RocksEngine::create(&settings::options(&StoreOptions::default()), dir.path()).unwrap();
+            for _ in 0..FLUSHES {
+                engine.db.put("key", "value").unwrap();
+                engine.db.flush().unwrap();
+            }
+            assert_eq!(level_0_files(&engine), FLUSHES);
+
+            let usage = DiskUsage { free_bytes, total_bytes: 1_000, read_only };
+            engine.db.disk.record(usage, DiskThresholds { read_only: 0, resume: 0 });
+            engine.db.disk.set_store(StoreSpace { headroom_bytes: 100, ..StoreSpace::default() });
+            engine.postponement.end_if_room(&engine.db);
+            assert_eq!(level_0_files(&engine), files_left, "{usage:?}");
+        }
+    }
+
+    #[test]
+    fn the_tiny_compaction_touches_no_other_table_and_leaves_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = settings::options(&StoreOptions::default());
+        let engine = RocksEngine::create(&options, dir.path()).unwrap();
+        engine.db.put("compacted", "value").unwrap();
+        assert!(engine.db.compact(None, None).unwrap());
+        engine.db.put("flushed", "value").unwrap();
+        engine.db.flush().unwrap();
+        engine.db.put("unflushed", "value").unwrap();
+        let tables = || engine.db.live_files().unwrap().into_iter().map(|file| file.name).collect::<Vec<_>>();
+        let before = tables();
+
+        fs::write(dir.path().join(TINY_TABLE), "left by a crash").unwrap();
+        assert!(end_caution(&engine.db, &options).unwrap());
+        assert_eq!(tables(), before);
+        assert!(!dir.path().join(TINY_TABLE).exists());
+    }
+}
