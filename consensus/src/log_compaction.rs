@@ -77,10 +77,6 @@ pub async fn compact_log(
     options: RaftOptions,
 ) {
     let mut requested = 0;
-    if disk_budget.is_exhausted() {
-        requested = free_space_at_start(&context, &*log, bytes_to_keep(&options, &disk_budget)).await;
-        transfers.announce_purge(requested);
-    }
     loop {
         context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         let metrics = context.raft.metrics().borrow_watched().clone();
@@ -92,7 +88,7 @@ pub async fn compact_log(
         let is_outdated = current.as_ref().is_some_and(|current| current.meta().applied.version < version);
         let unsaved_bytes = since_snapshot.saturating_sub(log.bytes_after(applied));
         let since_last_bytes = options.snapshot_bytes_since_last.min(disk_budget.share_of_free(FREE_DIVISOR));
-        let to_keep_bytes = bytes_to_keep(&options, &disk_budget);
+        let to_keep_bytes = options.snapshot_bytes_to_keep.min(disk_budget.share_of_free(FREE_DIVISOR));
         let lacks_files =
             transfers.need_files() && current.as_ref().is_some_and(|current| !current.has_files());
         let (snapshot_bytes, store_bytes) =
@@ -126,29 +122,6 @@ pub async fn compact_log(
             transfers.announce_purge(requested);
         }
     }
-}
-
-/// The log keeps this many bytes of the entries that the snapshot contains, for members that lag.
-fn bytes_to_keep(options: &RaftOptions, disk_budget: &DiskBudget) -> u64 {
-    options.snapshot_bytes_to_keep.min(disk_budget.share_of_free(FREE_DIVISOR))
-}
-
-/// Gives up the files of the snapshot and the oldest entries. Returns the index up to which the log will be purged.
-///
-/// This cannot wait for the first check, because any request may flush the entries that the start has applied again. If that flush
-/// finds the disk full, RocksDB refuses all writes for five seconds.
-async fn free_space_at_start(context: &Context, log: &dyn LogStore<LogPayload>, to_keep_bytes: u64) -> u64 {
-    let Some(snapshot) = context.store.current_snapshot().and_then(|current| current.meta().applied.log_id)
-    else {
-        return 0;
-    };
-    context.store.release_snapshot();
-    let keep_from = log.first_index_within(to_keep_bytes.saturating_add(log.bytes_after(snapshot.index)));
-    let upto = keep_from.saturating_sub(1).min(snapshot.index);
-    if upto > 0 {
-        drop(context.raft.trigger().purge_log(upto).await);
-    }
-    upto
 }
 
 /// The last entries of receivers of snapshots, and of members that are reachable and lag.

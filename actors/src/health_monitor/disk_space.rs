@@ -16,6 +16,7 @@ use vaultdb_kv::units::show_size;
 use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage};
 use vaultdb_storage::{Ballast, DiskSpace};
 
+use super::ballast::{Limits, Shares};
 use crate::node_state::NodeState;
 use crate::options::SpaceOptions;
 use crate::runtime::component::{ComponentId, HealthState};
@@ -27,15 +28,6 @@ const TOTAL_PER_RESERVE: u64 = 20;
 const THRESHOLD_PER_HYSTERESIS: u64 = 4;
 /// The critical threshold is this part of the reserve.
 const RESERVE_PER_CRITICAL: u64 = 4;
-/// The ballast grows with the store from this size on. It is at most the larger of the next two parts.
-const BALLAST_BYTES_MIN: u64 = 32 << 20;
-const RESERVE_PER_BALLAST_MAX: u64 = 2;
-const TOTAL_PER_BALLAST_MAX: u64 = 80;
-/// What the leases need comes on top, with a margin of this part and at least this size, so that the file is seldom resized.
-const LEASES_PER_MARGIN: u64 = 8;
-const LEASE_MARGIN_BYTES_MIN: u64 = 1 << 20;
-/// A running node keeps this part of the rest for its next starts, since another program may take all that is released.
-const BALLAST_PER_KEPT: u64 = 8;
 /// Opening the store writes a few small files. With less free space, a start releases half of the ballast that is left.
 const START_BYTES: u64 = 1 << 20;
 
@@ -91,43 +83,34 @@ struct Thresholds {
     resume: u64,
     /// Applies to what is free.
     critical: u64,
-    ballast: u64,
-    /// The part of the ballast that is for the end of leases.
-    for_leases: u64,
+    ballast: Shares,
 }
 
 impl Thresholds {
-    /// The file has `ballast` bytes. `for_leases` is that field of the last thresholds.
+    /// The ballast has `file_bytes` now. `last` is what the last measurement wanted it to hold.
     fn new(
         options: &SpaceOptions,
         total_bytes: u64,
         budget: &DiskBudget,
-        ballast: u64,
-        for_leases: u64,
+        file_bytes: u64,
+        last: Shares,
     ) -> Self {
         let reserve = options.free_bytes_min.min(total_bytes / TOTAL_PER_RESERVE);
         if reserve == 0 {
-            return Self { read_only: 0, resume: 0, critical: 0, ballast: 0, for_leases: 0 };
+            return Self { read_only: 0, resume: 0, critical: 0, ballast: Shares::default() };
         }
         let store = budget.store();
         let read_only = reserve + store.headroom_bytes;
-        let ballast_max = (reserve / RESERVE_PER_BALLAST_MAX).max(total_bytes / TOTAL_PER_BALLAST_MAX);
-        // It stays as it is until the store is open, and then changes in steps.
-        let for_leases = match (store.bytes, budget.lease_bytes()) {
-            (0, 0) => ballast.saturating_sub(ballast_max),
-            (_, needed) => lease_share(for_leases, needed),
+        let limits = Limits::new(options.ballast_bytes, reserve, total_bytes);
+        let ballast = match store.bytes {
+            0 => Shares::without_store(limits, file_bytes),
+            _ => last.adjusted(limits, file_bytes, store, budget.lease_bytes()),
         };
-        let base = ballast.saturating_sub(for_leases);
-        let stays = store.bytes == 0 || (store.bytes..4 * store.bytes).contains(&base);
-        let base = if stays { base } else { store.bytes.next_power_of_two() };
-        let base = base.max(BALLAST_BYTES_MIN).min(ballast_max).min(options.ballast_bytes);
-        let for_leases = for_leases.min(options.ballast_bytes - base);
         Self {
             read_only,
             resume: read_only + reserve / THRESHOLD_PER_HYSTERESIS,
             critical: reserve / RESERVE_PER_CRITICAL,
-            ballast: base + for_leases,
-            for_leases,
+            ballast,
         }
     }
 
@@ -150,20 +133,10 @@ impl Thresholds {
     /// The wanted size of the ballast, which has `current` bytes.
     fn ballast_at(&self, level: Level, current: u64) -> u64 {
         match level {
-            Level::Normal => self.ballast,
-            Level::ReadOnly => current.min(self.ballast),
-            Level::Critical => current.min((self.ballast - self.for_leases) / BALLAST_PER_KEPT),
+            Level::Normal => self.ballast.total(),
+            Level::ReadOnly => current.min(self.ballast.total()),
+            Level::Critical => current.min(self.ballast.kept()),
         }
-    }
-}
-
-/// At least `needed`. It stays at `current` unless that is too much by two margins.
-fn lease_share(current: u64, needed: u64) -> u64 {
-    let margin = LEASE_MARGIN_BYTES_MIN.max(needed / LEASES_PER_MARGIN);
-    if (needed..=needed + 2 * margin).contains(&current) {
-        current
-    } else {
-        needed + margin
     }
 }
 
@@ -224,8 +197,8 @@ struct Watch<D> {
     options: SpaceOptions,
     disk_budget: Arc<DiskBudget>,
     level: Level,
-    /// See [`Thresholds::for_leases`].
-    for_leases: u64,
+    /// What the ballast should hold, by the last measurement. Shares that were only guessed from the file are not kept.
+    shares: Shares,
     is_unreadable: bool,
     /// The ballast could not be changed, which is logged once and not tried again until the level changes.
     ballast_failed: bool,
@@ -242,7 +215,7 @@ impl<D: Disk> Watch<D> {
             options,
             disk_budget,
             level: Level::Normal,
-            for_leases: 0,
+            shares: Shares::default(),
             is_unreadable: false,
             ballast_failed: false,
             missing_mib: None,
@@ -250,8 +223,18 @@ impl<D: Disk> Watch<D> {
         }
     }
 
-    /// Called before the store is opened.
+    fn thresholds(&self, space: DiskSpace, ballast: u64) -> Thresholds {
+        Thresholds::new(&self.options, space.total_bytes, &self.disk_budget, ballast, self.shares)
+    }
+
+    /// Releases what the last run has kept for this start, if the disk is full. The store must not be open yet.
     fn make_room_to_start(&self) -> io::Result<()> {
+        let space = self.disk.space()?;
+        let ballast = self.disk.ballast_bytes()?;
+        let thresholds = self.thresholds(space, ballast);
+        if space.free_bytes < thresholds.critical {
+            self.disk.resize_ballast(thresholds.ballast_at(Level::Critical, ballast))?;
+        }
         match self.disk.space()?.free_bytes {
             ..START_BYTES => self.disk.resize_ballast(self.disk.ballast_bytes()? / 2),
             _ => Ok(()),
@@ -269,11 +252,11 @@ impl<D: Disk> Watch<D> {
                     return (!is_known).then(|| Change::degraded(reason));
                 }
             };
-        let thresholds =
-            Thresholds::new(&self.options, space.total_bytes, &self.disk_budget, ballast, self.for_leases);
-        self.for_leases = thresholds.for_leases;
+        let is_store_open = self.disk_budget.store().bytes > 0;
+        let thresholds = self.thresholds(space, ballast);
+        self.shares = if is_store_open { thresholds.ballast } else { Shares::default() };
         let free_bytes = self.disk_budget.effective_free_bytes(space.free_bytes);
-        let (old, released) = (self.level, thresholds.ballast.saturating_sub(ballast));
+        let (old, released) = (self.level, thresholds.ballast.total().saturating_sub(ballast));
         self.level = thresholds.level(old, free_bytes, released);
         let exceeded = self.options.quota_bytes.filter(|quota| self.disk_budget.store().bytes > *quota);
         let has_quota_changed = std::mem::replace(&mut self.exceeded, exceeded) != exceeded;

@@ -82,6 +82,11 @@ impl Nodes {
         assert_eq!(response.status, 200, "{}", response.text());
     }
 
+    /// What the first node's RocksDB has logged since its last start.
+    fn rocksdb_log(&self) -> String {
+        std::fs::read_to_string(self.cluster.nodes[0].data.join("rocksdb/000001/LOG")).unwrap()
+    }
+
     fn assert_running(&mut self) {
         for node in &mut self.cluster.nodes {
             assert_eq!(node.exited(), None, "{}", node.log_tail());
@@ -142,6 +147,51 @@ fn a_node_without_a_free_byte_starts_reads_deletes_and_recovers() {
     nodes.check(0, 159, 0);
     nodes.delete("odd/");
     nodes.delete("even/");
+    nodes.write(1, 1);
+    nodes.assert_running();
+}
+
+/// The log is too short to be purged, so only the ballast can give the start its space.
+#[test]
+fn a_start_without_a_free_byte_can_flush_the_entries_that_it_applies_again() {
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
+    // Two values do not fill a memtable, so they are not flushed.
+    assert!((0..2).all(|number| nodes.put(&key(number), number)));
+    eventually("the ballast is released", LIMIT, || {
+        nodes.disks[0].leave(0);
+        let (_, reason) = nodes.cluster.status(0).component("disk");
+        reason.contains("the ballast is released").then_some(()).ok_or(reason)
+    });
+    nodes.cluster.kill9(0);
+    nodes.disks[0].leave(0);
+
+    nodes.cluster.restart(0);
+    nodes.check(0, 1, 0);
+    // A clean stop flushes.
+    assert_eq!(nodes.cluster.terminate(0).code, Some(0));
+    let log = nodes.rocksdb_log();
+    assert!(!log.contains("No space left on device"), "{log}");
+}
+
+#[test]
+fn deletes_free_space_after_a_compaction_has_found_the_disk_full() {
+    let Some(mut nodes) = Nodes::start_with(&[DISK_MIB], &[("VAULTDB_BALLAST_BYTES", "0")]) else { return };
+    for number in 0..160 {
+        let prefix = if number % 10 == 0 { "few" } else { "most" };
+        assert!(nodes.put(&format!("{prefix}/{number}"), number));
+    }
+    nodes.delete("few/");
+    // The stop flushes all values, so that it is a compaction that finds the disk full, and not a flush.
+    nodes.cluster.terminate(0);
+    nodes.cluster.restart(0);
+    nodes.cluster.wait_formed();
+    eventually("RocksDB refuses compactions", LIMIT, || {
+        nodes.disks[0].leave(MIB);
+        let log = nodes.rocksdb_log();
+        log.contains("is less than needed headroom").then_some(()).ok_or(log)
+    });
+
+    nodes.delete("most/");
     nodes.write(1, 1);
     nodes.assert_running();
 }

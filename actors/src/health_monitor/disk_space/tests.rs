@@ -76,6 +76,10 @@ impl Setup {
         Some((change.state.health, change.events.into_iter().map(|(kind, _)| kind).collect()))
     }
 
+    fn set_headroom(&self, headroom_bytes: u64) {
+        self.disk_budget.set_store(StoreSpace { headroom_bytes, ..self.disk_budget.store() });
+    }
+
     fn refuses(&self) -> bool {
         self.disk_budget.reserve(0).is_some()
     }
@@ -169,6 +173,34 @@ fn the_ballast_holds_what_the_end_of_leases_needs() {
     let restarted = DiskBudget::new("node0", Arc::default());
     Watch::new(setup.disk.clone(), setup.watch.options.clone(), restarted.into()).measure();
     assert_eq!(setup.ballast(), 140 * MIB, "the leases are not known yet");
+}
+
+#[test]
+fn the_headroom_of_the_store_is_kept_for_the_next_start() {
+    let mut setup = setup(80 * MIB, u64::MAX);
+    for (headroom_mib, ballast_mib) in [(0, 40), (15, 51), (1, 51), (300, 75), (1, 75)] {
+        setup.set_headroom(headroom_mib * MIB);
+        setup.measure(TOTAL);
+        assert_eq!(setup.ballast(), ballast_mib * MIB, "a headroom of {headroom_mib} MiB");
+    }
+    for _ in 0..3 {
+        setup.measure(setup.ballast());
+        assert_eq!(setup.ballast(), 40 * MIB, "another program takes all that is released");
+    }
+    let restarted = DiskBudget::new("node0", Arc::default());
+    let restarted = Watch::new(setup.disk.clone(), setup.watch.options.clone(), restarted.into());
+    restarted.make_room_to_start().expect("measured");
+    assert_eq!(setup.ballast(), 5 * MIB);
+}
+
+#[test]
+fn the_next_start_takes_nothing_from_the_running_node() {
+    let mut setup = setup(80 * MIB, u64::MAX);
+    setup.measure(TOTAL);
+    // The disk fills before the file can follow the headroom.
+    setup.set_headroom(300 * MIB);
+    setup.measure(setup.ballast());
+    assert_eq!(setup.ballast(), 5 * MIB);
 }
 
 #[test]

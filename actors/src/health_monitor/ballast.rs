@@ -1,0 +1,102 @@
+//! How large the ballast file is, and how much of it a running node keeps on a full disk.
+//!
+//! All sizes are in bytes. They change in steps, so that the file is seldom resized.
+
+use vaultdb_kv::StoreSpace;
+
+/// The base grows with the store from this size on. It is at most the larger of the next two parts.
+const BASE_BYTES_MIN: u64 = 32 << 20;
+const RESERVE_PER_BASE_MAX: u64 = 2;
+const TOTAL_PER_BASE_MAX: u64 = 80;
+/// The base shrinks when it is this many times as large as the store.
+const BASE_PER_STORE_MAX: u64 = 4;
+/// The share of the leases has a margin of this part, and of at least this size.
+const LEASES_PER_MARGIN: u64 = 8;
+const LEASE_MARGIN_BYTES_MIN: u64 = 1 << 20;
+/// This part of the base is kept for later starts, since another program may take all that is released.
+const BASE_PER_KEPT: u64 = 8;
+/// A small disk can fill before the store has reported its headroom, so this much is assumed from the beginning.
+const HEADROOM_BYTES_MIN: u64 = 4 << 20;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    base: u64,
+    total: u64,
+}
+
+impl Limits {
+    /// `setting` is `ballast_bytes`.
+    pub(super) fn new(setting: u64, reserve: u64, disk_bytes: u64) -> Self {
+        let by_disk = (reserve / RESERVE_PER_BASE_MAX).max(disk_bytes / TOTAL_PER_BASE_MAX);
+        Self { base: by_disk.min(setting), total: setting }
+    }
+}
+
+/// The parts of the ballast. If the setting does not allow all of them, the earlier ones come first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Shares {
+    /// The base is for deletes, and for the compactions that free their space.
+    base: u64,
+    /// This share is for the end of all leases.
+    for_leases: u64,
+    /// Only a start releases this share. A start applies the unflushed entries again, and must flush them before it can free anything.
+    for_start: u64,
+    /// The file has reached this part of `for_start`. To keep more would take it from the other shares.
+    held_for_start: u64,
+}
+
+impl Shares {
+    /// The needs of a store that is not open are unknown, so the file does not shrink. Nothing is held back from this start.
+    pub(super) fn without_store(limits: Limits, file_bytes: u64) -> Self {
+        let base = file_bytes.max(BASE_BYTES_MIN).min(limits.base);
+        let for_start = file_bytes.saturating_sub(base).max(start_share(0, 0, base));
+        Self { base, for_start: for_start.min(limits.total - base), ..Self::default() }
+    }
+
+    /// Follows the needs of an open store and of its leases.
+    pub(super) fn adjusted(
+        self,
+        limits: Limits,
+        file_bytes: u64,
+        store: StoreSpace,
+        lease_bytes: u64,
+    ) -> Self {
+        let base_stays = (store.bytes..BASE_PER_STORE_MAX * store.bytes).contains(&self.base);
+        let base = if base_stays { self.base } else { store.bytes.next_power_of_two() };
+        let base = base.max(BASE_BYTES_MIN).min(limits.base);
+        let for_leases = lease_share(self.for_leases, lease_bytes).min(limits.total - base);
+        let for_start = start_share(self.for_start, store.headroom_bytes, base);
+        let for_start = for_start.min(limits.total - base - for_leases);
+        let in_file = file_bytes.saturating_sub(base + for_leases);
+        // A release shortens the file, but leaves this share in it.
+        let held_for_start = in_file.max(self.held_for_start).min(for_start);
+        Self { base, for_leases, for_start, held_for_start }
+    }
+
+    pub(super) fn total(self) -> u64 {
+        self.base + self.for_leases + self.for_start
+    }
+
+    /// What is not released when the disk is full.
+    pub(super) fn kept(self) -> u64 {
+        self.base / BASE_PER_KEPT + self.held_for_start
+    }
+}
+
+/// Returns at least `needed`. The share stays at `current` unless that is too much by two margins.
+fn lease_share(current: u64, needed: u64) -> u64 {
+    let margin = LEASE_MARGIN_BYTES_MIN.max(needed / LEASES_PER_MARGIN);
+    if (needed..=needed + 2 * margin).contains(&current) {
+        current
+    } else {
+        needed + margin
+    }
+}
+
+/// Returns what raises the kept part of the ballast to the store's headroom, but not beyond the size of the base.
+fn start_share(current: u64, headroom_bytes: u64, base: u64) -> u64 {
+    let kept_anyway = base / BASE_PER_KEPT;
+    let needed = headroom_bytes.max(HEADROOM_BYTES_MIN).next_power_of_two().saturating_sub(kept_anyway);
+    // The headroom rises and falls with each flush, so the share follows its peak.
+    needed.max(current).min(base - kept_anyway)
+}
