@@ -4,16 +4,17 @@
 
 use vaultdb_kv::StoreSpace;
 
-/// The base grows with the store from this size on. It is at most the larger of the next two parts.
+/// The base grows with the store from this size on.
 const BASE_BYTES_MIN: u64 = 32 << 20;
+/// The reserve and the size of the disk are divided by these. The larger result limits the base.
 const RESERVE_PER_BASE_MAX: u64 = 2;
 const TOTAL_PER_BASE_MAX: u64 = 80;
 /// The base shrinks when it is this many times as large as the store.
 const BASE_PER_STORE_MAX: u64 = 4;
-/// The share of the leases has a margin of this part, and of at least this size.
+/// The margin for the leases is their need divided by the first number, but at least the second.
 const LEASES_PER_MARGIN: u64 = 8;
 const LEASE_MARGIN_BYTES_MIN: u64 = 1 << 20;
-/// This part of the base is kept for later starts, since another program may take all that is released.
+/// Another program may take all that a start releases. The base divided by this is left for the starts after that.
 const BASE_PER_KEPT: u64 = 8;
 /// A small disk can fill before the store has reported its headroom, so this much is assumed from the beginning.
 const HEADROOM_BYTES_MIN: u64 = 4 << 20;
@@ -46,7 +47,8 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// The needs of a store that is not open are unknown, so the file does not shrink. Nothing is held back from this start.
+    /// The needs of a store that is not open are unknown, so the size of the file stands in for them.
+    /// The share for a start is not held, so a full disk releases it.
     pub(super) fn without_store(limits: Limits, file_bytes: u64) -> Self {
         let base = file_bytes.max(BASE_BYTES_MIN).min(limits.base);
         let for_start = file_bytes.saturating_sub(base).max(start_share(0, 0, base));

@@ -324,7 +324,7 @@ pub enum Response {
 }
 
 impl Response {
-    /// The receiver has no address at which it reaches the caller. This is no variant of its own, because release 0.7.0 must decode it.
+    /// The receiver could not ping the caller. This is no variant of its own, because release 0.7.0 must decode it.
     pub const CALLER_UNREACHABLE: Self = Self::Ip(None);
 }
 

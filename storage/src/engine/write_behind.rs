@@ -221,7 +221,7 @@ impl Shared {
             }
             let mut written = self.write_buffered(None);
             if written.is_ok() && surveyed.elapsed() >= WRITE_INTERVAL {
-                self.rocks.postponement.end_if_room(&self.rocks.db);
+                self.rocks.automatic_compactions.adjust(&self.rocks.db);
                 written = self.survey(SURVEY_BYTES_MAX);
                 surveyed = Instant::now();
             }

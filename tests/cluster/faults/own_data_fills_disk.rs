@@ -87,6 +87,12 @@ impl Nodes {
         std::fs::read_to_string(self.cluster.nodes[0].data.join("rocksdb/000001/LOG")).unwrap()
     }
 
+    /// Counts the tables of the first node's RocksDB.
+    fn tables(&self) -> usize {
+        let files = std::fs::read_dir(self.cluster.nodes[0].data.join("rocksdb/000001")).unwrap();
+        files.flatten().filter(|file| file.path().extension().is_some_and(|kind| kind == "sst")).count()
+    }
+
     fn assert_running(&mut self) {
         for node in &mut self.cluster.nodes {
             assert_eq!(node.exited(), None, "{}", node.log_tail());
@@ -173,9 +179,9 @@ fn a_start_without_a_free_byte_can_flush_the_entries_that_it_applies_again() {
     assert!(!log.contains("No space left on device"), "{log}");
 }
 
-#[test]
-fn deletes_free_space_after_a_compaction_has_found_the_disk_full() {
-    let Some(mut nodes) = Nodes::start_with(&[DISK_MIB], &[("VAULTDB_BALLAST_BYTES", "0")]) else { return };
+/// A node that has no ballast to release, and whose compaction has found the disk full. Its values are under `most/`.
+fn with_failed_compaction(env: &[(&'static str, &str)]) -> Option<Nodes> {
+    let mut nodes = Nodes::start_with(&[DISK_MIB], &[&[("VAULTDB_BALLAST_BYTES", "0")], env].concat())?;
     for number in 0..160 {
         let prefix = if number % 10 == 0 { "few" } else { "most" };
         assert!(nodes.put(&format!("{prefix}/{number}"), number));
@@ -188,11 +194,33 @@ fn deletes_free_space_after_a_compaction_has_found_the_disk_full() {
     eventually("RocksDB refuses compactions", LIMIT, || {
         nodes.disks[0].leave(MIB);
         let log = nodes.rocksdb_log();
-        log.contains("is less than needed headroom").then_some(()).ok_or(log)
+        log.contains("Cannot clear soft error").then_some(()).ok_or(log)
     });
+    Some(nodes)
+}
 
+#[test]
+fn deletes_free_space_after_a_compaction_has_found_the_disk_full() {
+    let Some(mut nodes) = with_failed_compaction(&[]) else { return };
     nodes.delete("most/");
     nodes.write(1, 1);
+    nodes.assert_running();
+}
+
+/// RocksDB makes flushes wait for a compaction from 20 files in level 0 on.
+#[test]
+fn flushes_do_not_wait_for_a_compaction_that_cannot_succeed() {
+    // Each snapshot flushes.
+    let Some(mut nodes) = with_failed_compaction(&[("VAULTDB_SNAPSHOT_LOGS_SINCE_LAST", "10")]) else {
+        return;
+    };
+    let tables = nodes.tables();
+    eventually("many files are flushed", LIMIT, || {
+        let response = nodes.cluster.ask(0, &Request::delete("/v1/kv?prefix=none/"));
+        (nodes.tables() >= tables + 30).then_some(()).ok_or_else(|| response.text())
+    });
+    nodes.disks[0].clear();
+    nodes.write(10, 1);
     nodes.assert_running();
 }
 
@@ -247,6 +275,22 @@ fn a_node_exits_when_it_has_waited_too_long_for_space() {
     nodes.disks[0].clear();
     nodes.cluster.restart(0);
     nodes.check(0, 11, 0);
+}
+
+#[test]
+fn a_node_exits_when_only_its_cleanup_has_waited_too_long_for_space() {
+    let env = [("VAULTDB_BALLAST_BYTES", "0"), ("VAULT_FAILPOINT", "space-wait-ms:500")];
+    let Some(mut nodes) = Nodes::start_with(&[DISK_MIB], &env) else { return };
+    nodes.cluster.must_put(0, "key", "first");
+    nodes.cluster.must_put(0, "key", "second");
+    nodes.disks[0].leave(0);
+    let compaction = format!(r#"{{"revision":{}}}"#, nodes.cluster.status(0).revision());
+    assert_eq!(nodes.cluster.ask(0, &Request::post("/v1/compact", compaction)).status, 200);
+    let exit = eventually("it exits", LIMIT, || {
+        nodes.disks[0].leave(0);
+        nodes.cluster.nodes[0].exited().ok_or("it runs".into())
+    });
+    assert_eq!(exit, Some(70), "{}", nodes.cluster.nodes[0].log_tail());
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! queued. So no flush may be requested meanwhile, not even by a compaction.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rocksdb::{
     properties, BottommostLevelCompaction, CompactOptions, ErrorKind, FlushOptions, Range, WriteBatch,
@@ -25,6 +25,8 @@ pub(crate) struct BudgetedDb {
     pub(super) write_options: WriteOptions,
     pub(crate) disk: Arc<DiskBudget>,
     is_abandoned: AtomicBool,
+    /// The error of a write that has given up waiting for space.
+    given_up: OnceLock<StorageError>,
 }
 
 impl std::ops::Deref for BudgetedDb {
@@ -40,7 +42,13 @@ impl BudgetedDb {
     pub(super) fn new(db: DB) -> Self {
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
-        Self { db, write_options, disk: Arc::default(), is_abandoned: false.into() }
+        Self {
+            db,
+            write_options,
+            disk: Arc::default(),
+            is_abandoned: false.into(),
+            given_up: OnceLock::new(),
+        }
     }
 
     /// Ends all writes with [`StorageError::Vacant`], also those that wait for space.
@@ -60,7 +68,13 @@ impl BudgetedDb {
         &self,
         mut write: impl FnMut() -> Result<(), E>,
     ) -> Result<(), StorageError> {
-        retry_while_full(&self.disk, || self.check_in_use().and_then(|()| write().map_err(Into::into)))
+        let attempt = || self.check_in_use().and_then(|()| write().map_err(Into::into));
+        retry_while_full(&self.disk, attempt).inspect_err(|error| {
+            // Background work such as the cleanup only logs its errors, and would begin the next wait.
+            if is_disk_full(error) {
+                self.given_up.get_or_init(|| error.repeated());
+            }
+        })
     }
 
     pub(crate) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
@@ -104,8 +118,11 @@ impl BudgetedDb {
         Ok(self.db.property_int_value(name)?.unwrap_or(0))
     }
 
-    /// Fails if a flush or compaction has failed for any other reason than a full disk. Never waits.
+    /// Fails if a flush or compaction has failed for any other reason than a full disk, or if a wait for space has expired. Never waits.
     pub(super) fn check_background_work(&self) -> Result<(), StorageError> {
+        if let Some(error) = self.given_up.get() {
+            return Err(error.repeated());
+        }
         if self.property(properties::BACKGROUND_ERRORS)? == 0 {
             return Ok(());
         }
@@ -116,7 +133,7 @@ impl BudgetedDb {
     }
 
     /// Returns the reason for which RocksDB refuses writes.
-    fn write_nothing(&self) -> Result<(), rocksdb::Error> {
+    pub(super) fn write_nothing(&self) -> Result<(), rocksdb::Error> {
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         options.set_no_slowdown(true);

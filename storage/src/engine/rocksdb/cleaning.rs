@@ -1,16 +1,13 @@
 //! Removes compacted history from the database, and frees its disk space.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use rocksdb::{Options, WriteBatch, DB};
+use rocksdb::{WriteBatch, DB};
 use vaultdb_kv::disk_budget::SHARE_BYTES_MIN;
 use vaultdb_kv::{KeyBounds, Revision};
 
 use super::budgeted::BudgetedDb;
-use super::{compactions, event_blocks, metadata};
-use crate::disk_space::is_disk_full;
+use super::{event_blocks, metadata};
 use crate::engine::interface::CleanupStep;
 use crate::engine::key_layout;
 use crate::error::StorageError;
@@ -22,8 +19,6 @@ const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 const REWRITE_FACTOR_MAX: u64 = 3;
 /// Whatever that costs, removed data takes at most this part of the room on the disk.
 const ROOM_DIVISOR: u64 = 2;
-/// A compaction that does not fit fills the disk for a second. Unless more data is removed, it is tried again only after this time.
-const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 
 /// What was removed but may still take disk space. The size of removed values is in the database.
 pub(crate) struct Garbage {
@@ -31,19 +26,12 @@ pub(crate) struct Garbage {
     event_bytes: AtomicU64,
     /// The records that removed events have replaced are about as large as the events.
     record_bytes: AtomicU64,
-    /// When a retry was last prepared, unless data was removed since.
-    retried: Mutex<Option<Instant>>,
 }
 
 impl Default for Garbage {
     /// What an earlier process has left is unknown. It counts as just enough to be freed on a full disk.
     fn default() -> Self {
-        Self {
-            has_staging: false.into(),
-            event_bytes: 0.into(),
-            record_bytes: SHARE_BYTES_MIN.into(),
-            retried: Mutex::default(),
-        }
+        Self { has_staging: false.into(), event_bytes: 0.into(), record_bytes: SHARE_BYTES_MIN.into() }
     }
 }
 
@@ -51,7 +39,6 @@ impl Garbage {
     /// Nothing else may be written meanwhile.
     pub(crate) fn clean(&self, db: &BudgetedDb, step: &CleanupStep) -> Result<(), StorageError> {
         db.write_batch(&encode(db, step)?)?;
-        *self.retried.lock() = None;
         if let CleanupStep::RemoveEvents { bytes, .. } = step {
             self.event_bytes.fetch_add(*bytes, Ordering::Relaxed);
             self.record_bytes.fetch_add(*bytes, Ordering::Relaxed);
@@ -67,7 +54,7 @@ impl Garbage {
         below: Revision,
         live_bytes: u64,
     ) -> Result<bool, StorageError> {
-        let Garbage { has_staging, event_bytes, record_bytes, .. } = self;
+        let Garbage { has_staging, event_bytes, record_bytes } = self;
         let garbage_bytes_max = db.disk.share_of_room(ROOM_DIVISOR);
         let mut is_complete = true;
         let mut compact = |first: &[u8], end: Option<&[u8]>| -> Result<bool, StorageError> {
@@ -98,18 +85,9 @@ impl Garbage {
         Ok(is_complete)
     }
 
-    /// Sees to it that RocksDB does not refuse the compactions of a later [`Garbage::reclaim`] untried.
-    pub(super) fn prepare_retry(&self, db: &DB, options: &Options) -> Result<(), StorageError> {
-        if self.retried.lock().is_some_and(|retried| retried.elapsed() < RETRY_INTERVAL) {
-            return Ok(());
-        }
-        match compactions::end_caution(db, options) {
-            Ok(true) => *self.retried.lock() = Some(Instant::now()),
-            Err(error) if !is_disk_full(&error) => return Err(error),
-            // The files of the failed compaction may still fill the disk. The next call tries again.
-            Ok(false) | Err(_) => {}
-        }
-        Ok(())
+    /// Estimates the size of the removed values and records.
+    pub(super) fn bytes(&self, db: &DB) -> Result<u64, StorageError> {
+        Ok(removed_bytes(db)? + self.record_bytes.load(Ordering::Relaxed))
     }
 }
 

@@ -1,75 +1,94 @@
 //! Keeps RocksDB's compactions from blocking the recovery from a full disk.
 //!
-//! A compaction that finds the disk full does harm in two ways:
+//! A compaction that finds the disk full does harm in three ways:
 //!
 //! - It keeps its unfinished files for a second. A flush fails meanwhile, and RocksDB then refuses all writes for five seconds.
 //! - RocksDB turns *cautious*: it refuses each compaction unless twice its input is free. That includes the compactions of deleted
 //!   data, which would write almost nothing and free the disk.
+//! - The files of level 0 pile up, until flushes and writes wait for an automatic compaction that cannot succeed.
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use rocksdb::{BottommostLevelCompaction, CompactOptions, Options, SstFileWriter, DB};
+use parking_lot::Mutex;
+use rocksdb::{properties, BottommostLevelCompaction, CompactOptions, Options, SstFileWriter, DB};
+use vaultdb_kv::DiskBudget;
 
 use super::budgeted::BudgetedDb;
-use crate::disk_space::DiskSpace;
+use crate::disk_space::{is_disk_full, DiskSpace};
 use crate::durable_fs;
 use crate::engine::key_layout;
 use crate::error::StorageError;
 
 /// This file exists briefly in the directory of the database.
 const TINY_TABLE: &str = "tiny-table";
+/// A cautious database asks for this many times the input of a compaction.
+const CAUTION_FACTOR: u64 = 2;
 
-/// Postpones the automatic compactions of a database that is opened on a nearly full disk.
-///
-/// RocksDB would start one at once. The little space of a start must first take the entries that are applied again.
-pub(crate) struct Postponement {
-    is_active: AtomicBool,
+/// Returns whether the next compaction may fail or be refused. A node that accepts values is never short of space.
+pub(super) fn is_space_short(disk: &DiskBudget) -> bool {
+    let needed_bytes = CAUTION_FACTOR * disk.store().headroom_bytes;
+    disk.usage().is_some_and(|usage| usage.read_only && usage.free_bytes < needed_bytes)
 }
 
-impl Postponement {
-    /// Changes the options with which the database in `dir` is about to be opened. The size of its next compaction is not known yet,
-    /// but it is at most the size of the database.
-    pub(super) fn begin(options: &mut Options, dir: &Path) -> Self {
-        let is_active = match (DiskSpace::of(dir), durable_fs::file_bytes(dir)) {
+/// Turns automatic compactions off after a start or a failure, for as long as space is short.
+///
+/// The limits of level 0 are then off, too. The compactions that free the space of removed data still run.
+pub(crate) struct AutomaticCompactions {
+    /// This is `None` after a failed change, which RocksDB may or may not have applied.
+    are_off: Mutex<Option<bool>>,
+}
+
+impl AutomaticCompactions {
+    /// Changes the options with which the database in `dir` is about to be opened.
+    ///
+    /// RocksDB would compact at once, but the little space of a start must first take the entries that are applied again.
+    pub(super) fn configure(options: &mut Options, dir: &Path) -> Self {
+        let are_off = match (DiskSpace::of(dir), durable_fs::file_bytes(dir)) {
+            // The size of the next compaction is not known yet, but it is at most that of the database.
             (Ok(space), Ok(database_bytes)) => space.free_bytes < database_bytes,
             // The directory is new, or RocksDB will report what is wrong with it.
             _ => false,
         };
-        options.set_disable_auto_compactions(is_active);
-        Self { is_active: is_active.into() }
+        options.set_disable_auto_compactions(are_off);
+        Self { are_off: Mutex::new(Some(are_off)) }
     }
 
-    /// Ends the postponement once the next compaction fits, and at the latest when the node accepts values.
-    pub(crate) fn end_if_room(&self, db: &BudgetedDb) {
-        if !self.is_active.load(Ordering::Relaxed) {
+    /// Follows the free space. The next call repeats a change that has failed.
+    pub(crate) fn adjust(&self, db: &BudgetedDb) {
+        let mut are_off = self.are_off.lock();
+        let has_failed = || db.property(properties::BACKGROUND_ERRORS).is_ok_and(|errors| errors > 0);
+        let should_be_off = is_space_short(&db.disk) && (*are_off != Some(false) || has_failed());
+        // A database that refuses writes runs no compactions, and must be left to its recovery.
+        if *are_off == Some(should_be_off) || db.write_nothing().is_err() {
             return;
         }
-        let needed_bytes = db.disk.store().headroom_bytes;
-        if db.disk.usage().is_some_and(|usage| usage.read_only && usage.free_bytes < needed_bytes) {
-            return;
-        }
-        match db.set_options(&[("disable_auto_compactions", "false")]) {
-            Ok(()) => self.is_active.store(false, Ordering::Relaxed),
-            Err(error) => log::warn!("cannot turn on RocksDB's compactions: {error} (retrying)"),
+        *are_off = None;
+        match db.set_options(&[("disable_auto_compactions", &should_be_off.to_string())]) {
+            Ok(()) => *are_off = Some(should_be_off),
+            // RocksDB writes its options to a file, for which there may be no space.
+            Err(error) if is_disk_full(&error) => {}
+            Err(error) => log::warn!("cannot change the options of RocksDB: {error} (retrying)"),
         }
     }
 }
 
-/// Makes a cautious database try compactions again, within five seconds. Returns `false` if less than a memtable is free.
+/// Makes a cautious database try compactions again, within five seconds. This has no effect if less than a memtable is free.
 ///
 /// RocksDB's C API has no call for this. But RocksDB stays cautious only until the input of the last compaction that it has admitted
 /// would fit on the disk. So this function runs a tiny compaction, which changes no data.
-pub(super) fn end_caution(db: &DB, options: &Options) -> Result<bool, StorageError> {
+pub(super) fn end_caution(db: &DB, options: &Options) -> Result<(), StorageError> {
     // The table of a refused attempt is still in the database.
     if !has_tiny_table(db)? {
-        add_tiny_table(db, options)?;
+        match add_tiny_table(db, options) {
+            Err(error) if is_disk_full(&error) => return Ok(()),
+            added => added?,
+        }
     }
     let mut forced = CompactOptions::default();
     forced.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
     db.compact_range_opt(Some(key_layout::UNUSED), Some(key_layout::UNUSED), &forced);
-    Ok(!has_tiny_table(db)?)
+    Ok(())
 }
 
 fn has_tiny_table(db: &DB) -> Result<bool, StorageError> {
@@ -125,8 +144,8 @@ mod tests {
 
             let usage = DiskUsage { free_bytes, total_bytes: 1_000, read_only };
             engine.db.disk.record(usage, DiskThresholds { read_only: 0, resume: 0 });
-            engine.db.disk.set_store(StoreSpace { headroom_bytes: 100, ..StoreSpace::default() });
-            engine.postponement.end_if_room(&engine.db);
+            engine.db.disk.set_store(StoreSpace { headroom_bytes: 50, ..StoreSpace::default() });
+            engine.automatic_compactions.adjust(&engine.db);
             assert_eq!(level_0_files(&engine), files_left, "{usage:?}");
         }
     }
@@ -145,7 +164,7 @@ mod tests {
         let before = tables();
 
         fs::write(dir.path().join(TINY_TABLE), "left by a crash").unwrap();
-        assert!(end_caution(&engine.db, &options).unwrap());
+        end_caution(&engine.db, &options).unwrap();
         assert_eq!(tables(), before);
         assert!(!dir.path().join(TINY_TABLE).exists());
     }

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, DB};
 use vaultdb_kv::{Revision, Value, Versions};
@@ -16,7 +16,8 @@ use super::batch::Batch;
 use super::budgeted::BudgetedDb;
 use super::bulk::{self, BulkWriter, BULK_DIR};
 use super::cleaning::Garbage;
-use super::compactions::Postponement;
+use super::compactions::{self, AutomaticCompactions};
+use super::retry::Retry;
 use super::scan::read_options;
 use super::{manifest, metadata, settings, staging, survey};
 use crate::durable_fs::{self, OwnedDir};
@@ -47,7 +48,8 @@ pub(crate) struct RocksEngine {
     writes: AtomicU64,
     metadata_writes: AtomicU64,
     pub(crate) garbage: Garbage,
-    pub(crate) postponement: Postponement,
+    retry: Mutex<Retry>,
+    pub(crate) automatic_compactions: AutomaticCompactions,
 }
 
 impl RocksEngine {
@@ -67,7 +69,7 @@ impl RocksEngine {
     pub(crate) fn open(options: &Options, dir: &Path) -> Result<Self, StorageError> {
         manifest::check(dir)?;
         let mut options = options.clone();
-        let postponement = Postponement::begin(&mut options, dir);
+        let automatic_compactions = AutomaticCompactions::configure(&mut options, dir);
         let db = BudgetedDb::new(DB::open(&options, dir).map_err(|error| open_error(dir, error))?);
         durable_fs::remove_leftover(&dir.join(BULK_DIR));
         staging::discard_leftovers(&db, &db.write_options)?;
@@ -80,7 +82,8 @@ impl RocksEngine {
             writes: AtomicU64::new(0),
             metadata_writes: AtomicU64::new(0),
             garbage: Garbage::default(),
-            postponement,
+            retry: Mutex::default(),
+            automatic_compactions,
         })
     }
 
@@ -218,12 +221,24 @@ impl RocksEngine {
         self.db.write_batch(&batch)
     }
 
-    /// See [`Garbage::reclaim`].
+    /// Calls [`Garbage::reclaim`], unless that has just failed for lack of space.
     pub(crate) fn reclaim(&self, below: Revision, live_bytes: u64) -> Result<(), StorageError> {
-        match self.garbage.reclaim(&self.db, below, live_bytes)? {
-            true => self.db.merge_small_files(),
-            false => self.garbage.prepare_retry(&self.db, &self.options),
+        let mut retry = self.retry.lock();
+        let garbage_bytes = self.garbage.bytes(&self.db)?;
+        if retry.is_due(Instant::now(), garbage_bytes) {
+            compactions::end_caution(&self.db, &self.options)?;
+            retry.note_preparation(Instant::now(), garbage_bytes);
         }
+        if compactions::is_space_short(&self.db.disk) && !retry.allows_attempt(Instant::now()) {
+            return Ok(());
+        }
+        let is_complete = self.garbage.reclaim(&self.db, below, live_bytes)?;
+        if !is_complete {
+            retry.note_failure(Instant::now(), self.garbage.bytes(&self.db)?);
+            return Ok(());
+        }
+        *retry = Retry::Unneeded;
+        self.db.merge_small_files()
     }
 
     /// For changes that no log entry repeats after a crash.
