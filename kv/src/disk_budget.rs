@@ -89,6 +89,8 @@ pub struct DiskBudget {
     /// Since the last measurement.
     reserved_bytes: AtomicU64,
     is_exhausted: AtomicBool,
+    /// The number of [`SpaceWait`]s.
+    waiting_writes: AtomicU64,
     store: RwLock<StoreSpace>,
     lease_bytes: AtomicU64,
     /// What a snapshot from the leader lacked, and when.
@@ -97,6 +99,16 @@ pub struct DiskBudget {
     full_voter: RwLock<Option<String>>,
     /// The thread that measures.
     watcher: OnceLock<Thread>,
+}
+
+/// A write that has found the disk full holds this until it ends.
+#[derive(Debug)]
+pub struct SpaceWait<'a>(&'a DiskBudget);
+
+impl Drop for SpaceWait<'_> {
+    fn drop(&mut self) {
+        self.0.waiting_writes.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl DiskBudget {
@@ -199,6 +211,12 @@ impl DiskBudget {
         self.read_only.load(Ordering::Acquire) || read(&self.full_voter).is_some()
     }
 
+    /// Refuses values until the result is dropped. The store notices free space up to five seconds late, so they could time out.
+    pub fn begin_wait(&self) -> SpaceWait<'_> {
+        self.waiting_writes.fetch_add(1, Ordering::Relaxed);
+        SpaceWait(self)
+    }
+
     /// Has the free space measured again at once.
     pub fn wake_watcher(&self) {
         if let Some(watcher) = self.watcher.get() {
@@ -226,6 +244,9 @@ impl DiskBudget {
         }
         if self.read_only.load(Ordering::Acquire) {
             return Some(self.shortage(free_bytes));
+        }
+        if self.waiting_writes.load(Ordering::Relaxed) > 0 {
+            return Some(Shortage { node: self.node.clone(), free_bytes: 0, needed_bytes: 0 });
         }
         if let Some(node) = read(&self.full_voter) {
             return Some(Shortage { node, free_bytes: 0, needed_bytes: 0 });

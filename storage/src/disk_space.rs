@@ -30,11 +30,13 @@ pub(crate) fn retry_while_full<T, E: Display>(
     mut write: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
     let mut deadline = None;
+    let mut wait = None;
     loop {
         let error = match write() {
             Err(error) if is_disk_full(&error) && disk.usage().is_some() => error,
             done => return done,
         };
+        wait.get_or_insert_with(|| disk.begin_wait());
         let deadline = *deadline.get_or_insert_with(|| {
             log::warn!("{error} (waiting for disk space)");
             Instant::now() + Duration::from_millis(failpoint::value_or("space-wait-ms", SPACE_WAIT_MS_MAX))
@@ -112,6 +114,8 @@ impl Ballast {
 mod tests {
     use std::os::unix::fs::MetadataExt;
 
+    use vaultdb_kv::{DiskThresholds, DiskUsage};
+
     use super::*;
 
     /// The unit of `st_blocks`.
@@ -133,6 +137,21 @@ mod tests {
         ballast.remove().expect("there");
         ballast.remove().expect("gone already");
         assert_eq!(ballast.bytes().expect("none"), 0);
+    }
+
+    #[test]
+    fn values_are_refused_while_a_write_waits_although_space_is_free_again() {
+        let disk = DiskBudget::default();
+        let usage = DiskUsage { free_bytes: 900, total_bytes: 1_000, read_only: false };
+        disk.record(usage, DiskThresholds { read_only: 10, resume: 20 });
+        let mut refusals = Vec::new();
+        let written = retry_while_full(&disk, || {
+            refusals.push(disk.reserve(1).is_some());
+            (refusals.len() == 3).then_some(()).ok_or(NO_SPACE)
+        });
+        assert_eq!(written, Ok(()));
+        assert_eq!(refusals, [false, true, true]);
+        assert_eq!(disk.reserve(1), None);
     }
 
     #[test]

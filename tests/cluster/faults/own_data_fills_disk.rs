@@ -181,7 +181,7 @@ fn a_start_without_a_free_byte_can_flush_the_entries_that_it_applies_again() {
 
 /// A node that has no ballast to release, and whose compaction has found the disk full. Its values are under `most/`.
 fn with_failed_compaction(env: &[(&'static str, &str)]) -> Option<Nodes> {
-    let mut nodes = Nodes::start_with(&[DISK_MIB], &[&[("VAULTDB_BALLAST_BYTES", "0")], env].concat())?;
+    let mut nodes = Nodes::start_with(&[DISK_MIB], &[("VAULTDB_BALLAST_BYTES", "0")])?;
     for number in 0..160 {
         let prefix = if number % 10 == 0 { "few" } else { "most" };
         assert!(nodes.put(&format!("{prefix}/{number}"), number));
@@ -189,6 +189,7 @@ fn with_failed_compaction(env: &[(&'static str, &str)]) -> Option<Nodes> {
     nodes.delete("few/");
     // The stop flushes all values, so that it is a compaction that finds the disk full, and not a flush.
     nodes.cluster.terminate(0);
+    nodes.cluster.nodes[0].env.extend(env.iter().map(|&(name, value)| (name, value.into())));
     nodes.cluster.restart(0);
     nodes.cluster.wait_formed();
     eventually("RocksDB refuses compactions", LIMIT, || {
@@ -211,11 +212,13 @@ fn deletes_free_space_after_a_compaction_has_found_the_disk_full() {
 #[test]
 fn flushes_do_not_wait_for_a_compaction_that_cannot_succeed() {
     // Each snapshot flushes.
-    let Some(mut nodes) = with_failed_compaction(&[("VAULTDB_SNAPSHOT_LOGS_SINCE_LAST", "10")]) else {
+    let Some(mut nodes) = with_failed_compaction(&[("VAULTDB_SNAPSHOT_LOGS_SINCE_LAST", "1")]) else {
         return;
     };
     let tables = nodes.tables();
     eventually("many files are flushed", LIMIT, || {
+        // The node may still be purging its log, after which the compaction would fit.
+        nodes.disks[0].leave(MIB);
         let response = nodes.cluster.ask(0, &Request::delete("/v1/kv?prefix=none/"));
         (nodes.tables() >= tables + 30).then_some(()).ok_or_else(|| response.text())
     });
