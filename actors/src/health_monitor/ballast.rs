@@ -6,12 +6,13 @@ use vaultdb_kv::StoreSpace;
 
 /// The base grows with the store from this size on.
 const BASE_BYTES_MIN: u64 = 32 << 20;
-/// The reserve and the size of the disk are divided by these. The larger result limits the base.
+/// The base may grow to the reserve divided by this.
 const RESERVE_PER_BASE_MAX: u64 = 2;
+/// On a large disk, the base may grow further: to the size of the disk divided by this.
 const TOTAL_PER_BASE_MAX: u64 = 80;
 /// The base shrinks when it is this many times as large as the store.
 const BASE_PER_STORE_MAX: u64 = 4;
-/// The margin for the leases is their need divided by the first number, but at least the second.
+/// The margin for the leases is their need divided by this.
 const LEASES_PER_MARGIN: u64 = 8;
 const LEASE_MARGIN_BYTES_MIN: u64 = 1 << 20;
 /// Another program may take all that a start releases. The base divided by this is left for the starts after that.
@@ -42,13 +43,13 @@ pub(super) struct Shares {
     for_leases: u64,
     /// Only a start releases this share. A start applies the unflushed entries again, and must flush them before it can free anything.
     for_start: u64,
-    /// The file has reached this part of `for_start`. To keep more would take it from the other shares.
+    /// This much of `for_start` is in the file already. Only that is kept, so the other shares are released in full.
     held_for_start: u64,
 }
 
 impl Shares {
     /// The needs of a store that is not open are unknown, so the size of the file stands in for them.
-    /// The share for a start is not held, so a full disk releases it.
+    /// This is the start for which `for_start` was kept, so it is kept no longer.
     pub(super) fn without_store(limits: Limits, file_bytes: u64) -> Self {
         let base = file_bytes.max(BASE_BYTES_MIN).min(limits.base);
         let for_start = file_bytes.saturating_sub(base).max(start_share(0, 0, base));

@@ -57,8 +57,10 @@ impl AutomaticCompactions {
     /// Follows the free space. The next call repeats a change that has failed.
     pub(crate) fn adjust(&self, db: &BudgetedDb) {
         let mut are_off = self.are_off.lock();
+        let are_on = *are_off == Some(false);
+        // RocksDB counts the flushes and compactions that have failed since it was opened.
         let has_failed = || db.property(properties::BACKGROUND_ERRORS).is_ok_and(|errors| errors > 0);
-        let should_be_off = is_space_short(&db.disk) && (*are_off != Some(false) || has_failed());
+        let should_be_off = is_space_short(&db.disk) && (!are_on || has_failed());
         // A database that refuses writes runs no compactions, and must be left to its recovery.
         if *are_off == Some(should_be_off) || db.write_nothing().is_err() {
             return;

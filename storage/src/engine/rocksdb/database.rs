@@ -225,7 +225,7 @@ impl RocksEngine {
     pub(crate) fn reclaim(&self, below: Revision, live_bytes: u64) -> Result<(), StorageError> {
         let mut retry = self.retry.lock();
         let garbage_bytes = self.garbage.bytes(&self.db)?;
-        if retry.is_due(Instant::now(), garbage_bytes) {
+        if retry.needs_preparation(Instant::now(), garbage_bytes) {
             compactions::end_caution(&self.db, &self.options)?;
             retry.note_preparation(Instant::now(), garbage_bytes);
         }

@@ -23,8 +23,7 @@ pub(super) enum Retry {
 }
 
 impl Retry {
-    /// Returns whether the next attempt must be prepared now.
-    pub(super) fn is_due(&self, now: Instant, garbage_bytes_now: u64) -> bool {
+    pub(super) fn needs_preparation(&self, now: Instant, garbage_bytes_now: u64) -> bool {
         let Self::Waiting { since, delay, .. } = *self else { return false };
         now >= since + delay || self.has_more_garbage(garbage_bytes_now)
     }
@@ -70,7 +69,7 @@ mod tests {
         let is_attempted = |second: &u64| {
             let now = start + Duration::from_secs(*second);
             let garbage_bytes = garbage_bytes_at(*second);
-            if retry.is_due(now, garbage_bytes) {
+            if retry.needs_preparation(now, garbage_bytes) {
                 retry.note_preparation(now, garbage_bytes);
             }
             let is_allowed = retry.allows_attempt(now);
