@@ -24,6 +24,10 @@ pub const SHARE_BYTES_MIN: u64 = 2 << 20;
 const LEASE_STEP_BYTES: u64 = 1 << 20;
 /// A leader repeats its offer of a snapshot within this time, for as long as the snapshot is needed.
 const MISSING_KEPT_MAX: Duration = Duration::from_secs(20);
+/// Deletes may take the free space divided by this. The rest is for the cleanup and the compactions that free their space.
+const FREE_PER_DELETED: u64 = 2;
+/// The history of a delete on a full disk is compacted and removed within this time.
+const DELETES_COUNTED_FOR: Duration = Duration::from_secs(10);
 
 /// Why a node refuses writes that set a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +97,8 @@ pub struct DiskBudget {
     waiting_writes: AtomicU64,
     store: RwLock<StoreSpace>,
     lease_bytes: AtomicU64,
+    /// What the recent deletes take, and when the first of them was accepted.
+    deleting: RwLock<Option<(u64, Instant)>>,
     /// What a snapshot from the leader lacked, and when.
     missing: RwLock<Option<(u64, Instant)>>,
     /// Set on a leader: the name of a voter without which no majority has space.
@@ -272,11 +278,24 @@ impl DiskBudget {
         left >= threshold / THRESHOLD_DIVISOR || self.faults.disk_is_full()
     }
 
-    /// Returns why a delete must be refused that takes `bytes` before it frees any.
-    pub fn check_delete(&self, bytes: u64) -> Option<Shortage> {
+    /// Returns why deletes must be refused that take `bytes` before they free any.
+    pub fn check_deletes(&self, bytes: u64) -> Option<Shortage> {
         let free_bytes = self.usage()?.free_bytes;
-        let is_too_large = bytes > free_bytes.max(SHARE_BYTES_MIN);
-        is_too_large.then(|| Shortage { node: self.node.clone(), free_bytes, needed_bytes: bytes })
+        let is_too_large = bytes > SHARE_BYTES_MIN.max(free_bytes / FREE_PER_DELETED);
+        let needed_bytes = bytes.saturating_mul(FREE_PER_DELETED);
+        is_too_large.then(|| Shortage { node: self.node.clone(), free_bytes, needed_bytes })
+    }
+
+    /// Reserves space for a delete, in addition to the recent ones. Returns why the delete must be refused.
+    pub fn reserve_delete(&self, bytes: u64, now: Instant) -> Option<Shortage> {
+        let mut deleting = self.deleting.write().unwrap_or_else(PoisonError::into_inner);
+        let recent = deleting.filter(|(_, since)| now < *since + DELETES_COUNTED_FOR);
+        let (earlier_bytes, since) = recent.unwrap_or((0, now));
+        let shortage = self.check_deletes(earlier_bytes + bytes);
+        if shortage.is_none() {
+            *deleting = Some((earlier_bytes + bytes, since));
+        }
+        shortage
     }
 
     fn shortage(&self, free_bytes: u64) -> Shortage {
@@ -330,6 +349,20 @@ mod tests {
         disk_budget.record(measured(400, false), DiskThresholds { read_only: 0, resume: 0 });
         assert_eq!(disk_budget.reserve(u64::MAX), None, "switched off");
         faults.clear(fault);
+    }
+
+    #[test]
+    fn deletes_in_a_row_leave_half_of_the_free_space() {
+        const MIB: u64 = 1 << 20;
+        let disk_budget = DiskBudget::default();
+        let start = Instant::now();
+        disk_budget.record(measured(20 * MIB, true), THRESHOLDS);
+        let accepts = |mib, now| disk_budget.reserve_delete(mib * MIB, now).is_none();
+        assert_eq!([11, 6, 6, 4, 1].map(|mib| accepts(mib, start)), [false, true, false, true, false]);
+
+        disk_budget.record(measured(0, true), THRESHOLDS);
+        let later = start + DELETES_COUNTED_FOR;
+        assert_eq!([3, 2, 1].map(|mib| accepts(mib, later)), [false, true, false]);
     }
 
     /// It triggers a measurement at the threshold, and is refused before the disk is full.

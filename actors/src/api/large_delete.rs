@@ -17,13 +17,13 @@ pub(super) async fn check_space(worker: &WorkerHandle, txn: &Txn, deadline: Inst
     let state = worker.state();
     let disk = &state.options.disk_budget;
     let ranges: Vec<KeyBounds> = txn.operations().filter_map(deleted_range).collect();
-    if ranges.is_empty() || disk.check_delete(disk.store().record_bytes * BYTES_PER_RECORD_BYTE).is_none() {
+    if ranges.is_empty() || disk.check_deletes(disk.store().record_bytes * BYTES_PER_RECORD_BYTE).is_none() {
         return Ok(());
     }
     let replica = state.replica_with_history(deadline).await?;
     let measure = move |history: &History<'_>| ranges.iter().map(|range| history.record_bytes(range)).sum();
     let bytes: u64 = blocking::scan_history(replica, &state.history_reads, deadline.into(), measure).await?;
-    match disk.check_delete(bytes * BYTES_PER_RECORD_BYTE) {
+    match disk.reserve_delete(bytes * BYTES_PER_RECORD_BYTE, Instant::now()) {
         Some(shortage) => Err(WriteError::OutOfSpace(shortage).into()),
         None => Ok(()),
     }

@@ -12,9 +12,13 @@ const RESERVE_PER_BASE_MAX: u64 = 2;
 const TOTAL_PER_BASE_MAX: u64 = 80;
 /// The base shrinks when it is this many times as large as the store.
 const BASE_PER_STORE_MAX: u64 = 4;
-/// The margin for the leases is their need divided by this.
-const LEASES_PER_MARGIN: u64 = 8;
-const LEASE_MARGIN_BYTES_MIN: u64 = 1 << 20;
+/// The margin of a share is its need divided by this.
+const NEED_PER_MARGIN: u64 = 8;
+const MARGIN_BYTES_MIN: u64 = 1 << 20;
+/// Deleting a key writes about three times its record. The cleanup and the compaction may each write as much again.
+const DELETE_BYTES_PER_RECORD_BYTE: u64 = 9;
+/// Deletes get at most this many times the base. More deletes are refused until the earlier ones have freed their space.
+const DELETES_PER_BASE_MAX: u64 = 4;
 /// Another program may take all that a start releases. The base divided by this is left for the starts after that.
 const BASE_PER_KEPT: u64 = 8;
 /// A small disk can fill before the store has reported its headroom, so this much is assumed from the beginning.
@@ -45,6 +49,8 @@ pub(super) struct Shares {
     for_start: u64,
     /// This much of `for_start` is in the file already. Only that is kept, so the other shares are released in full.
     held_for_start: u64,
+    /// This share adds to a base that is too small for the deletes of many small keys.
+    for_deletes: u64,
 }
 
 impl Shares {
@@ -67,17 +73,20 @@ impl Shares {
         let base_stays = (store.bytes..BASE_PER_STORE_MAX * store.bytes).contains(&self.base);
         let base = if base_stays { self.base } else { store.bytes.next_power_of_two() };
         let base = base.max(BASE_BYTES_MIN).min(limits.base);
-        let for_leases = lease_share(self.for_leases, lease_bytes).min(limits.total - base);
+        let for_leases = with_margin(self.for_leases, lease_bytes).min(limits.total - base);
         let for_start = start_share(self.for_start, store.headroom_bytes, base);
         let for_start = for_start.min(limits.total - base - for_leases);
         let in_file = file_bytes.saturating_sub(base + for_leases);
         // A release shortens the file, but leaves this share in it.
         let held_for_start = in_file.max(self.held_for_start).min(for_start);
-        Self { base, for_leases, for_start, held_for_start }
+        let for_deletes =
+            with_margin(self.for_deletes, delete_bytes(store, base).saturating_sub(base + for_leases));
+        let for_deletes = for_deletes.min(limits.total - base - for_leases - for_start);
+        Self { base, for_leases, for_start, held_for_start, for_deletes }
     }
 
     pub(super) fn total(self) -> u64 {
-        self.base + self.for_leases + self.for_start
+        self.base + self.for_leases + self.for_start + self.for_deletes
     }
 
     /// What is not released when the disk is full.
@@ -86,9 +95,15 @@ impl Shares {
     }
 }
 
+/// Returns the space that is kept for deletes. Like the base, it need not exceed the store.
+fn delete_bytes(store: StoreSpace, base: u64) -> u64 {
+    let for_all_keys = store.record_bytes * DELETE_BYTES_PER_RECORD_BYTE;
+    for_all_keys.min(base * DELETES_PER_BASE_MAX).min(store.bytes)
+}
+
 /// Returns at least `needed`. The share stays at `current` unless that is too much by two margins.
-fn lease_share(current: u64, needed: u64) -> u64 {
-    let margin = LEASE_MARGIN_BYTES_MIN.max(needed / LEASES_PER_MARGIN);
+fn with_margin(current: u64, needed: u64) -> u64 {
+    let margin = MARGIN_BYTES_MIN.max(needed / NEED_PER_MARGIN);
     if (needed..=needed + 2 * margin).contains(&current) {
         current
     } else {

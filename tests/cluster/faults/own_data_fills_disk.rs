@@ -82,6 +82,14 @@ impl Nodes {
         assert_eq!(response.status, 200, "{}", response.text());
     }
 
+    /// Repeats a request for as long as the node lacks space for it.
+    fn ask_until_accepted(&self, request: &Request) {
+        eventually("there is space", LIMIT, || {
+            let response = self.cluster.ask(0, request);
+            (response.status == 200).then_some(()).ok_or_else(|| response.text())
+        });
+    }
+
     /// What the first node's RocksDB has logged since its last start.
     fn rocksdb_log(&self) -> String {
         std::fs::read_to_string(self.cluster.nodes[0].data.join("rocksdb/000001/LOG")).unwrap()
@@ -332,6 +340,28 @@ fn a_delete_whose_events_do_not_fit_is_refused_and_its_parts_are_not() {
         assert!(matches!(response.status, 200 | 504 | 507), "{}", response.text());
         (response.status == 200).then_some(()).ok_or_else(|| response.text())
     });
+    nodes.assert_running();
+}
+
+#[test]
+fn many_small_keys_are_deleted_on_a_disk_that_another_program_has_filled() {
+    let _turn = Turn::alone();
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
+    let mut dice = fastrand::Rng::with_seed(1);
+    for first in (0..90_000).step_by(100) {
+        let pairs = (first..first + 100).map(|number| {
+            let value: String = (0..28).map(|_| format!("{:032x}", dice.u128(..))).collect();
+            (format!("small/{}/{number}", number % 10), json!(value))
+        });
+        let body = serde_json::Value::Object(pairs.collect()).to_string();
+        nodes.ask_until_accepted(&Request::post("/key", body));
+    }
+    nodes.disks[0].leave(0);
+
+    for prefix in 0..10 {
+        nodes.ask_until_accepted(&Request::delete(format!("/v1/kv?prefix=small/{prefix}/")));
+    }
+    nodes.ask_until_accepted(&Request::put("/v1/kv/later", "v"));
     nodes.assert_running();
 }
 

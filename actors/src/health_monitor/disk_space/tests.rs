@@ -176,6 +176,20 @@ fn the_ballast_holds_what_the_end_of_leases_needs() {
 }
 
 #[test]
+fn the_ballast_holds_what_deletes_of_many_keys_need() {
+    let mut setup = setup(80 * MIB, u64::MAX);
+    for (record_mib, ballast_mib) in [(1, 40), (8, 76), (400, 175)] {
+        setup
+            .disk_budget
+            .set_store(StoreSpace { record_bytes: record_mib * MIB, ..setup.disk_budget.store() });
+        setup.measure(TOTAL);
+        assert_eq!(setup.ballast(), ballast_mib * MIB, "records of {record_mib} MiB");
+    }
+    setup.measure(setup.ballast());
+    assert_eq!(setup.ballast(), 5 * MIB);
+}
+
+#[test]
 fn the_headroom_of_the_store_is_kept_for_the_next_start() {
     let mut setup = setup(80 * MIB, u64::MAX);
     for (headroom_mib, ballast_mib) in [(0, 40), (15, 51), (1, 51), (300, 75), (1, 75)] {
