@@ -10,8 +10,16 @@ use std::{panic, thread};
 use crate::failure::Failure;
 use crate::stderr_queue::{self, QueuedStderr};
 
-const VITAL_THREADS: [&str; 7] =
-    ["raft", "blocking-raft", "log-writer", "log-files", "log-mark", "store-writer", "store-stats"];
+const VITAL_THREADS: [&str; 8] = [
+    "raft",
+    "blocking-raft",
+    "log-writer",
+    "log-files",
+    "log-purge",
+    "log-mark",
+    "store-writer",
+    "store-stats",
+];
 
 pub fn exit_on_fatal_panics() {
     let report_only = panic::take_hook();

@@ -51,15 +51,27 @@ pub(super) struct RealDisk {
     dir: File,
     path: PathBuf,
     is_writable: bool,
+    /// The kernel reports a failed sync only once, but two threads sync the directory.
+    has_sync_failed: Mutex<bool>,
 }
 
 impl RealDisk {
     pub(super) fn writable(path: &Path) -> io::Result<Self> {
-        Ok(Self { dir: File::open(path)?, path: path.into(), is_writable: true })
+        Ok(Self {
+            dir: File::open(path)?,
+            path: path.into(),
+            is_writable: true,
+            has_sync_failed: Mutex::default(),
+        })
     }
 
     pub(super) fn read_only(path: &Path) -> io::Result<Self> {
-        Ok(Self { dir: File::open(path)?, path: path.into(), is_writable: false })
+        Ok(Self {
+            dir: File::open(path)?,
+            path: path.into(),
+            is_writable: false,
+            has_sync_failed: Mutex::default(),
+        })
     }
 
     /// Returns [`io::ErrorKind::WouldBlock`] if the directory is open already.
@@ -103,7 +115,12 @@ impl Disk for RealDisk {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.dir.sync_all()
+        let mut has_failed = self.has_sync_failed.lock();
+        if *has_failed {
+            return Err(io::Error::other("an earlier sync of the directory has failed"));
+        }
+        // After a full disk, the segment is created anew.
+        self.dir.sync_all().inspect_err(|error| *has_failed = error.kind() != io::ErrorKind::StorageFull)
     }
 
     fn path(&self) -> &Path {

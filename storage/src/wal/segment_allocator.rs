@@ -1,7 +1,7 @@
-//! A thread that creates segments in advance and removes purged ones, so that the writer waits for neither. It also
-//! drops large values.
+//! Creates segments in advance and removes purged ones, so that the writer waits for neither.
 //!
-//! Invariant: it never touches a segment that the writer uses.
+//! Each job has its own thread. A purge removes many files, which can take seconds if the file system discards their blocks, and the
+//! next segment must not wait for that. Invariant: neither thread touches a segment that the writer uses.
 
 use std::any::Any;
 use std::io;
@@ -14,18 +14,24 @@ use super::disk::Disk;
 use super::segment::{self, NewSegment, Segment};
 use crate::worker::Worker;
 
-/// Queued jobs: at most one segment to create, and one to remove for each purge.
-const JOBS_MAX: usize = 64;
+/// Each purge queues two removals: one of cached entries, and one of segments.
+const REMOVALS_MAX: usize = 64;
 
-enum Job {
-    Create { new: NewSegment, created: SyncSender<io::Result<Segment>> },
-    Remove(u64),
-    Drop(#[expect(dead_code, reason = "dropping it is the job")] Box<dyn Any + Send>),
+struct Creation {
+    new: NewSegment,
+    created: SyncSender<io::Result<Segment>>,
+}
+
+enum Removal {
+    /// The numbers are in ascending order.
+    Segments(Vec<u64>),
+    Memory(#[expect(dead_code, reason = "dropping it is the job")] Box<dyn Any + Send>),
 }
 
 pub(super) struct SegmentAllocator {
     disk: Arc<dyn Disk>,
-    thread: Worker<Job>,
+    creator: Worker<Creation>,
+    remover: Worker<Removal>,
     next: Option<Receiver<io::Result<Segment>>>,
     stop: Arc<AtomicBool>,
 }
@@ -33,16 +39,24 @@ pub(super) struct SegmentAllocator {
 impl SegmentAllocator {
     pub(super) fn start(disk: Arc<dyn Disk>, completions: Arc<Completions>) -> io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
-        let (thread_disk, thread_stop) = (disk.clone(), stop.clone());
-        let run = move |jobs| run(&*thread_disk, &jobs, &thread_stop, &completions);
-        Ok(Self { disk, thread: Worker::start("log-files", JOBS_MAX, run)?, next: None, stop })
+        let creator = Worker::start("log-files", 1, {
+            let disk = disk.clone();
+            let stop = stop.clone();
+            let completions = completions.clone();
+            move |creations| create_segments(&*disk, &creations, &stop, &completions)
+        })?;
+        let remover = Worker::start("log-purge", REMOVALS_MAX, {
+            let disk = disk.clone();
+            move |removals| remove_segments(&*disk, &removals, &completions)
+        })?;
+        Ok(Self { disk, creator, remover, next: None, stop })
     }
 
     /// Starts to create the next segment, unless that was requested before.
     pub(super) fn prepare(&mut self, new: NewSegment) {
         if self.next.is_none() {
             let (created, next) = sync_channel(1);
-            self.send(Job::Create { new, created });
+            send(&self.creator, Creation { new, created });
             self.next = Some(next);
         }
     }
@@ -61,18 +75,14 @@ impl SegmentAllocator {
         segment::create(&*self.disk, new, &self.stop)
     }
 
-    pub(super) fn remove(&self, number: u64) {
-        self.send(Job::Remove(number));
+    pub(super) fn remove(&self, numbers: Vec<u64>) {
+        if !numbers.is_empty() {
+            send(&self.remover, Removal::Segments(numbers));
+        }
     }
 
     pub(super) fn drop_later(&self, value: Box<dyn Any + Send>) {
-        self.send(Job::Drop(value));
-    }
-
-    fn send(&self, job: Job) {
-        if self.thread.requests().send(job).is_err() {
-            log::error!("the thread that creates segments of the log has ended");
-        }
+        send(&self.remover, Removal::Memory(value));
     }
 }
 
@@ -83,33 +93,45 @@ impl Drop for SegmentAllocator {
     }
 }
 
-fn run(disk: &dyn Disk, jobs: &Receiver<Job>, stop: &AtomicBool, completions: &Completions) {
-    for job in jobs {
-        match job {
-            Job::Create { new, created } => {
-                let (number, result) = (new.number, segment::create(disk, new, stop));
-                match &result {
-                    Ok(_) => {}
-                    Err(error) if stop.load(Ordering::Relaxed) => log::debug!("segment {number}: {error}"),
-                    Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                        log::warn!("no space for the next segment of the Raft log: {error}");
-                    }
-                    Err(error) => {
-                        completions.fail(&format!("cannot create segment {number}: {error}"));
-                    }
-                }
-                // The log may have been closed meanwhile.
-                drop(created.send(result));
+fn send<T: Send + 'static>(worker: &Worker<T>, job: T) {
+    if worker.requests().send(job).is_err() {
+        log::error!("a thread that creates or removes segments of the log has ended");
+    }
+}
+
+fn create_segments(
+    disk: &dyn Disk,
+    creations: &Receiver<Creation>,
+    stop: &AtomicBool,
+    completions: &Completions,
+) {
+    for Creation { new, created } in creations {
+        let result = segment::create(disk, new, stop);
+        match &result {
+            Ok(_) => {}
+            Err(error) if stop.load(Ordering::Relaxed) => log::debug!("segment {}: {error}", new.number),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                log::warn!("no space for the next segment of the Raft log: {error}");
             }
-            Job::Remove(number) => {
-                // Synced one by one, so that a crash cannot leave a gap between segments.
-                let removed = disk.remove(&segment::name(number)).and_then(|()| disk.sync());
-                if let Err(error) = removed {
-                    completions.fail(&format!("cannot remove segment {number}: {error}"));
-                    return;
-                }
+            Err(error) => {
+                completions.fail(&format!("cannot create segment {}: {error}", new.number));
             }
-            Job::Drop(_) => {}
+        }
+        // The log may have been closed meanwhile.
+        drop(created.send(result));
+    }
+}
+
+fn remove_segments(disk: &dyn Disk, removals: &Receiver<Removal>, completions: &Completions) {
+    for removal in removals {
+        let Removal::Segments(numbers) = removal else { continue };
+        for number in numbers {
+            // Each removal is synced, so that a crash cannot leave a gap between segments.
+            let removed = disk.remove(&segment::name(number)).and_then(|()| disk.sync());
+            if let Err(error) = removed {
+                completions.fail(&format!("cannot remove segment {number}: {error}"));
+                return;
+            }
         }
     }
 }

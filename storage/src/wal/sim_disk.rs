@@ -34,6 +34,8 @@ struct Inner {
     state: Mutex<State>,
     /// Signalled when syncs may continue.
     resumed: Condvar,
+    /// Each removal takes this lock.
+    removals: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -60,7 +62,7 @@ impl SimDisk {
         let names: BTreeMap<_, _> = image.keys().cloned().zip(0..).collect();
         let files = image.values().map(|content| Content { now: content.clone(), durable: content.clone() });
         let state = State { durable_names: names.clone(), names, files: files.collect(), ..State::default() };
-        Self(Arc::new(Inner { state: Mutex::new(state), resumed: Condvar::new() }))
+        Self(Arc::new(Inner { state: Mutex::new(state), ..Inner::default() }))
     }
 
     /// What a killed process leaves: the current content of all files.
@@ -106,6 +108,11 @@ impl SimDisk {
 
     pub fn set_sync_time(&self, time: Duration) {
         self.0.state.lock().sync_time = time;
+    }
+
+    /// Makes removals wait until the result is dropped.
+    pub fn hold_removals(&self) -> MutexGuard<'_, ()> {
+        self.0.removals.lock()
     }
 
     /// While the disk is paused, syncs wait.
@@ -162,6 +169,7 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        drop(self.hold_removals());
         let mut state = self.0.state.lock();
         state.call(Call::Remove)?;
         state.file(name)?;

@@ -310,9 +310,7 @@ impl<P: Payload> Writer<P> {
             state.tail.evict(cache_bytes, durable_end, EVICTED_MAX, &mut self.evicted);
         }
         self.evicted.clear();
-        for number in purged {
-            self.allocator.remove(number);
-        }
+        self.allocator.remove(purged);
         self.records.clear();
         if self.records.capacity() > 2 * BATCH_BYTES_MAX {
             // It held a single large entry, which is rare.

@@ -179,3 +179,24 @@ fn delayed_sync_ends_with_its_fault() {
     drop(log);
     durable.recv_timeout(Duration::from_secs(60)).expect("an answer").expect("durable");
 }
+
+/// The purge has more segments than the queue of removals has places.
+#[test]
+fn appends_do_not_wait_for_the_removal_of_segments() {
+    let disk = SimDisk::default();
+    let log = open(&disk).unwrap();
+    let fill_segment = |index| {
+        let (done, durable) = waiter();
+        log.append(vec![(id(1, index), Blob(vec![1; SEGMENT_BYTES]))], done).unwrap();
+        durable.recv_timeout(Duration::from_secs(60)).expect("the append ends").unwrap();
+    };
+    (1..=100).for_each(fill_segment);
+    let held = disk.hold_removals();
+    log.purge(id(1, 99)).unwrap();
+    (101..=110).for_each(fill_segment);
+    assert_eq!(disk.calls(Call::Remove), 0);
+
+    drop(held);
+    drop(log);
+    assert!(disk.calls(Call::Remove) >= 98);
+}
