@@ -19,6 +19,14 @@ pub struct ProcessStats {
     pub memory_bytes: u64,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProcessTimes {
+    /// Processor time of all threads.
+    pub used: Duration,
+    /// Time from the Unix epoch to the start of the process.
+    pub started: Duration,
+}
+
 /// Both clocks at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Clocks {
@@ -53,6 +61,20 @@ impl LinuxStats {
     /// Memory of this process in RAM. Never blocks.
     pub fn resident_bytes() -> io::Result<u64> {
         read_kib("/proc/self/status", "VmRSS:")
+    }
+
+    /// Never blocks. Returns `None` on a system without `/proc`.
+    pub fn times() -> Option<ProcessTimes> {
+        let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+        // The numbers are those of proc(5). The third field follows the name, which may contain spaces.
+        let field = |number: usize| {
+            let ticks: u64 = stat.rsplit(") ").next()?.split(' ').nth(number - 3)?.parse().ok()?;
+            Some(Duration::from_millis(ticks * 1_000 / rustix::param::clock_ticks_per_second()))
+        };
+        let [in_user, in_kernel, since_boot] = [14, 15, 22].map(field);
+        let system = std::fs::read_to_string("/proc/stat").ok()?;
+        let booted = system.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok())?;
+        Some(ProcessTimes { used: in_user? + in_kernel?, started: Duration::from_secs(booted) + since_boot? })
     }
 }
 

@@ -35,11 +35,20 @@ pub(super) async fn page(worker: &Worker) -> String {
     let watchers = watch_stats(&worker.node).watchers;
     page.gauge("etcd_debugging_mvcc_watcher_total", "Open watches of this node, on both ports.", watchers);
     write_calls(&mut page, &worker.shared);
+    write_process(&mut page);
+    page.text
+}
+
+fn write_process(page: &mut Page) {
     if let Ok(process) = LinuxStats.process() {
         page.gauge("process_resident_memory_bytes", "Memory of the process in RAM.", process.resident_bytes);
         page.gauge("process_open_fds", "Open files and sockets of the process.", process.open_files);
+        page.gauge("process_max_fds", "Limit of open files.", process.open_files_max.unwrap_or(u64::MAX));
     }
-    page.text
+    if let Some(times) = LinuxStats::times() {
+        page.counter("process_cpu_seconds_total", "Processor time of the process.", times.used.as_secs_f64());
+        page.gauge("process_start_time_seconds", "Unix time of the start.", times.started.as_secs_f64());
+    }
 }
 
 fn write_server(page: &mut Page, status: &NodeStatus) {
@@ -61,6 +70,8 @@ fn write_server(page: &mut Page, status: &NodeStatus) {
 }
 
 fn write_raft(page: &mut Page, cluster: &ClusterStatus) {
+    let mut family = page.family("etcd_server_id", "gauge", "Always 1. The label has the member's ID.");
+    family.value(&[("server_id", &format!("{:x}", cluster.node.id))], 1);
     let is_leader = cluster.has_leader() && cluster.leadership.is_local;
     page.gauge("etcd_server_is_leader", "Whether this node leads with a quorum.", u8::from(is_leader));
     let is_learner = cluster.state == RaftState::Learner;

@@ -62,7 +62,7 @@ pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request
     }
     match path {
         "/version" => {
-            let versions = json!({ "etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION });
+            let versions = json!({ "etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION, "storage": CLUSTER_VERSION });
             document(outbox, StatusCode::OK, &versions)
         }
         "/health" => {
