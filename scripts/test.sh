@@ -61,6 +61,7 @@ tier_release_check() {
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
     step   etcd-from-0.5.0  40 on_debug etcd_tests_with_0_5_0
     step   runbooks         45 on_debug tests/etcd/run.sh test_mode_operator.py --sequences 200 --seed "${SEED:-$(date +%s)}"
+    step   takeovers        20 on_debug tests/etcd/run.sh test_takeover.py --takeovers 30 --seed "${SEED:-$(date +%s)}"
     step   operator         60 on_debug tests/operator/run.sh --sequences 200 --seed "${SEED:-$(date +%s)}" --jobs 6
     step   kubernetes       30 on_debug tests/kubernetes/run.sh --ignore test_control_plane.py
     step   kubernetes-suite 60 on_debug tests/peer_suites/run.sh kubernetes

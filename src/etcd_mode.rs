@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use vaultdb_actors::SessionTtl;
 use vaultdb_consensus::bootstrap::facts::ForeignData;
-use vaultdb_edge::CertificateRules;
+use vaultdb_edge::{CertificateRules, JwtVerifier};
 use vaultdb_etcd::{FlagLimits, Port};
 use vaultdb_etcd_data::{is_data_directory, Database};
 use vaultdb_kv::etcd_member::EtcdMember;
@@ -32,13 +32,23 @@ pub struct EtcdSetup {
     pub client_certificates: Option<CertificateRules>,
     pub limits: FlagLimits,
     pub txn_list_max: usize,
-    pub session_ttl: SessionTtl,
+    pub tokens: TokenRules,
+    /// Each is a flag that decides who gets in, and that the node cannot obey.
+    pub unmet_flags: Vec<Failure>,
     pub quota_bytes: Option<u64>,
     pub layout: Layout,
     pub foreign: Option<ForeignData>,
     pub forces_new_cluster: bool,
     /// Keeps etcd from starting until the takeover is committed.
     pub locked_database: Arc<Mutex<Option<Database>>>,
+}
+
+/// What `--auth-token` asks for.
+#[derive(Debug, Clone)]
+pub struct TokenRules {
+    pub session_ttl: SessionTtl,
+    pub jwt: Option<Arc<JwtVerifier>>,
+    pub refuses_passwords: bool,
 }
 
 impl EtcdSetup {

@@ -30,6 +30,7 @@ fn resolve_in(working_dir: &Path, config: &mut Config, home: Option<&OsStr>) -> 
         ("tls_cert", config.tls_cert.as_mut()),
         ("tls_key", config.tls_key.as_mut()),
         ("tls_client_ca", config.tls_client_ca.as_mut()),
+        ("jwt_keys", config.jwt_keys.as_mut()),
     ];
     for (key, path) in paths.into_iter().filter_map(|(key, path)| Some((key, path?))) {
         let trimmed = path.to_str().map(trim).filter(|text| !text.is_empty()).map_or(&**path, Path::new);
@@ -93,6 +94,7 @@ mod tests {
             tls_cert: Some(path.into()),
             tls_key: Some(path.into()),
             tls_client_ca: Some(path.into()),
+            jwt_keys: Some(path.into()),
             ..Config::default()
         };
         for (given, meant) in

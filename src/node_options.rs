@@ -59,7 +59,8 @@ impl NodeSetup<'_> {
             disk_budget: Arc::new(DiskBudget::new(&config.id, base.faults.clone())),
             cluster_secrets: security.map(|security| security.cluster_secrets.clone()),
             certificates: security.map(|security| security.certificates.clone()),
-            session_ttl: etcd.map_or(base.session_ttl, |etcd| etcd.session_ttl),
+            session_ttl: etcd.map_or(base.session_ttl, |etcd| etcd.tokens.session_ttl),
+            refuses_passwords: etcd.is_some_and(|etcd| etcd.tokens.refuses_passwords),
             source_connector: Some(Arc::new(EtcdConnector)),
             ..base
         }
@@ -71,7 +72,11 @@ impl NodeSetup<'_> {
             Some(etcd) => etcd.client_certificates.clone(),
             None => self.security.map(|security| security.client_certificates.clone()),
         };
-        EdgeOptions { certificates, ..EdgeOptions::new(self.config, &self.memory.shares) }
+        let jwt = match self.etcd {
+            Some(etcd) => etcd.tokens.jwt.clone(),
+            None => self.security.and_then(|security| security.jwt.clone()),
+        };
+        EdgeOptions { certificates, jwt, ..EdgeOptions::new(self.config, &self.memory.shares) }
     }
 
     pub fn port_options(self) -> PortOptions {

@@ -59,6 +59,8 @@ pub struct Options {
     pub mode: NodeMode,
     /// Counts only in etcd mode.
     pub session_ttl: SessionTtl,
+    /// Nobody signs in with a password, as with an etcd that has only the public key for its JWTs.
+    pub refuses_passwords: bool,
     /// Why the node has not started yet, if it waits for other nodes or for its operator.
     pub start_notice: watch::Sender<Option<Notice>>,
     /// Reaches the source of a following cluster. Without one, the node has no actor for that.
@@ -100,6 +102,7 @@ impl Options {
             certificates: None,
             mode: config.mode,
             session_ttl: SessionTtl::AfterLastUse(SessionTtl::DEFAULT),
+            refuses_passwords: false,
             start_notice: watch::Sender::default(),
             source_connector: None,
             limits: config.limits(),

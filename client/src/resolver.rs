@@ -32,12 +32,20 @@ static RESOLVER: LazyLock<Resolver> =
 /// # Errors
 /// If the name never had an address, or none accepts.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    TcpStream::connect(&addresses(host, port).await?[..]).await
+}
+
+/// The known addresses of `host`, in the order in which to try them.
+///
+/// # Errors
+/// If the name never had an address.
+pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
-        return TcpStream::connect((ip, port)).await;
+        return Ok(vec![(ip, port).into()]);
     }
     let mut addresses = RESOLVER.resolve(host).await?;
     addresses.iter_mut().for_each(|address| address.set_port(port));
-    TcpStream::connect(&addresses[..]).await
+    Ok(addresses)
 }
 
 /// The last addresses of `host`, without a lookup.

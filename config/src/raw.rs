@@ -127,12 +127,16 @@ impl Raw {
 
     /// Text that is parsed when it is used. A file may have it as a number or a date.
     pub(crate) fn line(&self) -> Result<Option<String>, String> {
+        self.required_line().map(Some)
+    }
+
+    pub(crate) fn required_line(&self) -> Result<String, String> {
         let text = match self {
             Raw::Toml(value) if value.is_integer() || value.is_datetime() => shown(value),
             _ => self.text()?.to_owned(),
         };
         let is_line = !text.is_empty() && !text.contains(char::is_control);
-        is_line.then_some(Some(text)).ok_or_else(|| self.wrong("one line of text"))
+        is_line.then_some(text).ok_or_else(|| self.wrong("one line of text"))
     }
 
     /// The error does not quote the value, which is a secret.

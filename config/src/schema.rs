@@ -167,6 +167,13 @@ settings! {
         tls_client_ca: Option<PathBuf> = None, file();
         /// What these certificates may do.
         client_cert_grants: ClientCertGrants = ClientCertGrants::User, client_cert_grants();
+        /// PEM or JWKS file with the public keys that sign the JWTs of users.
+        jwt_keys: Option<PathBuf> = None, file();
+        /// The claims `iss` and `aud` that these tokens need.
+        jwt_issuer: Option<String> = None, line();
+        jwt_audience: Option<String> = None, line();
+        /// The claim that names the user.
+        jwt_user_claim: String = "sub".into(), required_line();
         /// Whether `/metrics` needs no token.
         metrics_public: bool = false, boolean();
         /// Requests per second that a node accepts with one token; 0: any number.

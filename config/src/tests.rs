@@ -102,6 +102,7 @@ fn every_setting_by_variable() {
             "tls_cert",
             "tls_key",
             "tls_client_ca",
+            "jwt_keys",
             "backup_to",
             "restore_from",
             "restore_identity",

@@ -119,7 +119,7 @@ fn check_etcd(config: &Config, locations: &Locations) -> Result<(), ConfigError>
 }
 
 fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
-    let set = ["cluster_secret_file", "join_token", "tls_cert", "tls_client_ca"]
+    let set = ["cluster_secret_file", "join_token", "tls_cert", "tls_client_ca", "jwt_keys"]
         .into_iter()
         .find(|key| locations.0.contains_key(key));
     let reason = format!("cannot be combined with {}: remove one of them", set.unwrap_or_default());
@@ -129,6 +129,11 @@ fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigEr
         config.client_cert_grants == vaultdb_kv::ClientCertGrants::User || config.tls_client_ca.is_some();
     let reason = "\"all\" applies to the certificates of tls_client_ca: also set that".into();
     check(locations, has_authority, &["client_cert_grants"], reason)?;
+
+    let has_keys = config.jwt_keys.is_some();
+    let are_together = config.jwt_issuer.is_some() == has_keys && config.jwt_audience.is_some() == has_keys;
+    let reason = "jwt_keys, jwt_issuer and jwt_audience must be set together".into();
+    check(locations, are_together, &["jwt_keys", "jwt_issuer", "jwt_audience"], reason)?;
 
     let (ca, cert, key) = (config.tls_ca.is_some(), config.tls_cert.is_some(), config.tls_key.is_some());
     // Client commands have this variable, too.

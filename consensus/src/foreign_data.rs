@@ -13,6 +13,9 @@ pub struct ForeignData {
     pub position: u64,
     pub revision: Revision,
     pub members: Vec<ForeignMember>,
+    /// The term and the index of the last entry of etcd's log, if they are known. Revocations of leases may follow `position`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_end: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

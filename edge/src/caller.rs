@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::future::pending;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
@@ -17,6 +18,7 @@ use vaultdb_kv::{ClientCertGrants, KeyBounds, KeySet, LeaseId, LeaseTerms, ListQ
 
 use crate::browser_guard::is_own_request;
 use crate::denied::Denied;
+use crate::jwt::{has_jwt_form, JwtVerifier};
 use crate::rate_limits::RateLimits;
 use crate::shown_certificate::ShownCertificate;
 
@@ -31,6 +33,10 @@ const RECHECK_AFTER: Duration = Duration::from_millis(50);
 pub struct Caller {
     /// `None` in a cluster without security. Empty if the request has no token.
     token: Option<Rc<str>>,
+    /// This is set only if the token is a JWT.
+    jwt: Option<Arc<JwtVerifier>>,
+    /// As in etcd, an admin with an outdated JWT may do all but use keys. So it can ask for the revision that its next token needs.
+    is_outdated: bool,
     /// Takes the place of a missing token.
     certificate: Option<Rc<ShownCertificate>>,
     principal: Option<Principal>,
@@ -60,12 +66,24 @@ impl Dependence {
 impl Caller {
     /// Anybody, in a cluster without security.
     pub const fn trusted() -> Self {
-        Self { token: None, certificate: None, principal: None, dependence: OnceCell::new() }
+        Self {
+            token: None,
+            jwt: None,
+            is_outdated: false,
+            certificate: None,
+            principal: None,
+            dependence: OnceCell::new(),
+        }
     }
 
     /// A client of a secure cluster, who is not identified yet.
-    pub fn with_token(token: Option<&str>) -> Self {
-        Self { token: Some(token.unwrap_or_default().into()), ..Self::trusted() }
+    pub fn with_token(token: Option<&str>, jwt: Option<&Arc<JwtVerifier>>) -> Self {
+        let token = token.unwrap_or_default();
+        Self {
+            token: Some(token.into()),
+            jwt: jwt.filter(|_| has_jwt_form(token)).cloned(),
+            ..Self::trusted()
+        }
     }
 
     /// A token wins over the certificate of the connection. `header` returns the value of the request's header with a name.
@@ -81,7 +99,12 @@ impl Caller {
 
     /// The sender of a later request on the same stream, who must be identified again.
     pub fn again(&self) -> Self {
-        Self { token: self.token.clone(), certificate: self.certificate.clone(), ..Self::trusted() }
+        Self {
+            token: self.token.clone(),
+            jwt: self.jwt.clone(),
+            certificate: self.certificate.clone(),
+            ..Self::trusted()
+        }
     }
 
     pub fn is_trusted(&self) -> bool {
@@ -101,6 +124,10 @@ impl Caller {
     /// Whether it signs in with a certificate.
     pub fn has_certificate(&self) -> bool {
         self.certificate.is_some()
+    }
+
+    pub fn has_jwt(&self) -> bool {
+        self.jwt.is_some()
     }
 
     pub fn principal(&self) -> Option<&Principal> {
@@ -134,6 +161,11 @@ impl Caller {
         if session.is_some_and(|session| !tokens::admit_session(worker, session)) {
             return Err(Denied::InvalidToken);
         }
+        self.is_outdated =
+            self.jwt.as_ref().zip(session).is_some_and(|(jwt, token)| jwt.is_outdated(token, worker));
+        if self.is_outdated && !found.as_ref().is_some_and(|user| user.allows(&Need::Admin)) {
+            return Err(Denied::OutdatedJwt);
+        }
         self.principal = found;
         Ok(())
     }
@@ -156,6 +188,11 @@ impl Caller {
     }
 
     pub fn may(&self, need: &Need<'_>) -> bool {
+        if self.is_outdated
+            && matches!(need, Need::ReadKey(_) | Need::ReadRange(_) | Need::WriteKey(_) | Need::WriteRange(_))
+        {
+            return false;
+        }
         self.is_trusted() || self.principal.as_ref().is_some_and(|principal| principal.allows(need))
     }
 
@@ -165,6 +202,7 @@ impl Caller {
         match self.may(need) {
             true => Ok(()),
             false if self.is_anonymous() => Err(Denied::NoToken),
+            false if self.is_outdated => Err(Denied::OutdatedJwt),
             false => Err(Denied::NoGrant(need.to_string())),
         }
     }
@@ -183,7 +221,7 @@ impl Caller {
         let Err(denied) = self.check(&Need::ReadRange(wanted)) else { return Ok(vec![wanted.clone()]) };
         let granted = self.principal().map(Principal::granted_reads).unwrap_or_default();
         let parts: Vec<_> = granted.iter().filter_map(|bounds| bounds.intersection(wanted)).collect();
-        if parts.is_empty() {
+        if parts.is_empty() || self.is_outdated {
             Err(denied)
         } else {
             Ok(parts)
@@ -286,9 +324,13 @@ impl Caller {
                 Some(certificate) => certificate.look_up(worker, check, deadline).await.map(Some),
                 None => Err(Denied::NoToken),
             },
-            Some(token) => match tokens::authenticate(worker, token, check, deadline).await {
-                Ok(found) => found.map(Some).ok_or(Denied::InvalidToken),
-                Err(error) => Err(Denied::Unchecked(error)),
+            Some(token) => match &self.jwt {
+                // The future is boxed, so that those of all requests stay small.
+                Some(jwt) => Box::pin(jwt.look_up(token, worker, check, deadline)).await.map(Some),
+                None => {
+                    let found = tokens::authenticate(worker, token, check, deadline).await;
+                    found.map_err(Denied::Unchecked)?.map(Some).ok_or(Denied::InvalidToken)
+                }
             },
         }
     }

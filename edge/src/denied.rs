@@ -11,6 +11,8 @@ pub enum Denied {
     InvalidToken,
     /// The token was valid when the request began.
     TokenEnded,
+    /// In etcd mode, a user or role has changed since the revision that the JWT names.
+    OutdatedJwt,
     /// The request has no token, and its certificate stands for nobody. With a sentence that names the fix.
     Certificate(String),
     /// It is unknown whether the token is valid, so the request may be repeated.

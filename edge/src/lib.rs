@@ -10,6 +10,7 @@ mod caller;
 mod certificate_request;
 mod denied;
 pub mod exposition;
+mod jwt;
 mod options;
 pub mod owned_leases;
 mod rate_limits;
@@ -33,6 +34,7 @@ pub use browser_guard::{host_name, BrowserGuard, Foreign};
 pub use call_counters::{CallCounters, CallTotals, MethodCounters, OpenCall, LATENCY_BOUNDS_US};
 pub use caller::Caller;
 pub use denied::Denied;
+pub use jwt::{EtcdKey, Issuer, JwtVerifier};
 pub use options::{EdgeOptions, PortOptions};
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use refusal_log::log_refusal;
@@ -54,6 +56,7 @@ pub struct Edge {
     pub slow_log: Arc<SlowLog>,
     pub etcd_calls: Arc<CallCounters>,
     pub certificates: Option<CertificateRules>,
+    pub jwt: Option<Arc<JwtVerifier>>,
 }
 
 impl Edge {
@@ -70,6 +73,7 @@ impl Edge {
             slow_log: SlowLog::new(node_name, options.slow_request).into(),
             etcd_calls: Arc::default(),
             certificates: options.certificates.clone(),
+            jwt: options.jwt.clone(),
         })
     }
 }

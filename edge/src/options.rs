@@ -8,6 +8,7 @@ use tokio_rustls::rustls::ServerConfig;
 use vaultdb_config::{Config, MemoryShares};
 use vaultdb_kv::Limits;
 
+use crate::jwt::JwtVerifier;
 use crate::shown_certificate::CertificateRules;
 
 /// What holds for both ports together.
@@ -15,6 +16,8 @@ use crate::shown_certificate::CertificateRules;
 pub struct EdgeOptions {
     /// Without them, clients are not asked for a certificate.
     pub certificates: Option<CertificateRules>,
+    /// Without a verifier, a JWT is an unknown token.
+    pub jwt: Option<Arc<JwtVerifier>>,
     /// Requests per second that this node takes from each token. More are refused with 429.
     pub rate_limit_per_token: Option<u32>,
     /// Names by which clients may address this node, besides IP addresses and names outside public DNS. Ports are ignored.
@@ -37,6 +40,7 @@ impl EdgeOptions {
         let own_hosts = own_hosts.chain(&config.etcd_addr).chain(&config.advertise_etcd_addr);
         Self {
             certificates: None,
+            jwt: None,
             rate_limit_per_token: u32::try_from(config.rate_limit_per_token).ok().filter(|limit| *limit > 0),
             allowed_hosts: own_hosts.chain(&config.allowed_hosts).cloned().collect(),
             audit_log: config.audit_log.clone(),

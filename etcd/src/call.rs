@@ -150,10 +150,9 @@ impl Call {
     /// Checks the grants, and notes the keys for the audit log.
     pub(crate) fn authorize<'n>(&mut self, needs: impl IntoIterator<Item = Need<'n>>) -> Result<(), Error> {
         for need in needs {
-            stopwatch::note_keys(&need);
-            if !self.caller.may(&need) {
+            if let Err(denied) = self.caller.check(&need) {
                 self.names = name(need).into_iter().collect();
-                return Err(Error::PERMISSION_DENIED);
+                return Err(denied.into());
             }
             if matches!(need, Need::WriteKey(_) | Need::WriteRange(_)) {
                 self.is_write = true;
@@ -286,7 +285,8 @@ pub(crate) fn caller_of(worker: &Worker, client: &Client, headers: &HeaderMap) -
         return Caller::trusted();
     }
     let header = |name| headers.get(name).map(|value| value.as_bytes());
-    Caller::with_token(token(headers)).or_certificate(client.certificate.as_ref(), header)
+    Caller::with_token(token(headers), worker.shared.edge.jwt.as_ref())
+        .or_certificate(client.certificate.as_ref(), header)
 }
 
 /// gRPC clients send `token`. Those of the gateway send `Authorization`, mostly without a scheme.

@@ -66,6 +66,7 @@ errors! {
     NO_TOKEN: InvalidArgument, "etcdserver: user name is empty";
     AUTH_FAILED: InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
     INVALID_TOKEN: Unauthenticated, "etcdserver: invalid auth token";
+    OUTDATED_TOKEN: InvalidArgument, "etcdserver: revision of auth store is old";
     ACCESS_CHANGED: Unavailable, "vaultdb: the password or the permissions of the user have changed: sign in and watch again";
     PERMISSION_DENIED: PermissionDenied, "etcdserver: permission denied";
     USER_NOT_FOUND: FailedPrecondition, "etcdserver: user name not found";
@@ -253,6 +254,7 @@ impl From<Denied> for Error {
         match denied {
             Denied::NoToken => Self::NO_TOKEN,
             Denied::InvalidToken | Denied::TokenEnded => Self::INVALID_TOKEN,
+            Denied::OutdatedJwt => Self::OUTDATED_TOKEN,
             Denied::Unchecked(ReadError::Overloaded) | Denied::RateExceeded(_) => Self::TOO_MANY_REQUESTS,
             Denied::Unchecked(_) => Self::NO_LEADER,
             Denied::Certificate(reason) => Self::new(Code::Unauthenticated, reason),

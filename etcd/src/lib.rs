@@ -35,4 +35,4 @@ pub use options::{EtcdOptions, FlagLimits};
 pub use port::Port;
 pub use server::EtcdServer;
 pub use services::maintenance::SERVER_VERSION;
-pub use source::{EtcdConnector, EtcdRange};
+pub use source::{EtcdConnector, EtcdRange, RunningEtcd};

@@ -8,8 +8,8 @@ use thiserror::Error;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-/// Of access tokens, join tokens, credentials and sessions.
-const TOKEN_PREFIXES: [&str; 4] = ["vdb_", "vdbj_", "vdbn_", "vdbu_"];
+/// Of access tokens, join tokens, credentials, sessions and JWTs.
+const TOKEN_PREFIXES: [&str; 5] = ["vdb_", "vdbj_", "vdbn_", "vdbu_", "eyJ"];
 /// After its prefix, a token has at least 43. One that was cut off a little is still worth hiding.
 const TOKEN_CHARS_MIN: usize = 32;
 

@@ -22,7 +22,7 @@ use crate::commands::cluster::check::Check;
 use crate::commands::cluster::dev::Dev;
 use crate::commands::cluster::probe::ProbeArgs;
 use crate::commands::cluster::recover::RecoverArgs;
-use crate::commands::etcd::{Etcd, EtcdArgs};
+use crate::commands::etcd::EtcdArgs;
 use crate::commands::help::with_grouped_commands;
 use crate::commands::node_args::NodeArgs;
 use crate::commands::output::print;
@@ -133,10 +133,7 @@ impl CommandArgs {
             Self::Restore(args) => args.run(env),
             Self::Check(check) => check.run(),
             Self::Recover(args) => args.run(env),
-            Self::Etcd(EtcdArgs { flags }) => match Etcd::text(&flags) {
-                Some(text) => Command::Print(text).run(),
-                None => Etcd::parse(&flags, &env)?.run(),
-            },
+            Self::Etcd(args) => args.run(&env),
             Self::Probe(args) => args.check(&env)?.run(),
             Self::Bench(args) => args.plan(&env).map_err(Failure::usage)?.run(),
             Self::Version => print(CommandLine::command().render_version()),

@@ -1,4 +1,4 @@
-//! The flags with which `import --from-etcd` and `follow start` sign in to an etcd.
+//! The flags with which `import --from-etcd`, `follow start` and `etcd --dry-run` sign in to an etcd.
 //!
 //! Invariant: the password is never an argument, which other users of the machine could read.
 
@@ -54,7 +54,7 @@ fn read_password() -> Result<String, String> {
         .map_err(|_| format!("flag --etcd-user: put the password into {PASSWORD_VARIABLE}"))
 }
 
-fn read_pem(file: &Path) -> Result<String, String> {
+pub fn read_pem(file: &Path) -> Result<String, String> {
     let pem = read_bytes(file).and_then(|bytes| text::pem(&bytes).map_err(io::Error::other));
     pem.map_err(|error| format!("{}: {error}", file.display()))
 }

@@ -129,6 +129,14 @@ flags! {
     /// What they may do: user (the grants of their common name), all (all keys, leases and compaction), operator (also backups and
     /// members) or admin (everything) [default: user]
     "client-cert-grants" => client_cert_grants, One("GRANTS");
+    /// PEM or JWKS file with the public keys that sign the JWTs of users
+    "jwt-keys" => jwt_keys, One("FILE");
+    /// The claim iss that these tokens need
+    "jwt-issuer" => jwt_issuer, One("ISSUER");
+    /// The claim aud that they need
+    "jwt-audience" => jwt_audience, One("AUDIENCE");
+    /// The claim that names the user [default: sub]
+    "jwt-user-claim" => jwt_user_claim, One("CLAIM");
     /// Additional host names of this node, such as a load balancer's
     "allowed-host" => allowed_hosts, List("NAME[,NAME...]");
     /// File for refused and administrative requests, as JSON lines [default: the normal log]

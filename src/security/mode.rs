@@ -38,11 +38,13 @@ impl Mode {
             && config.join_token.is_none()
             && predates_security(config, (store, log));
         let mode = if is_legacy { Mode::Legacy } else { decide(config, secrets, is_member)? };
-        if config.tls_client_ca.is_some() && matches!(mode, Mode::Plain | Mode::Legacy) {
-            return Err(Failure::usage(
-                "--tls-client-ca needs a secure cluster, and this node would let anyone in without TLS: also give it \
-                 --cluster-secret-file, with a secret from `openssl rand -base64 32`",
-            ));
+        for (flag, file) in [("--tls-client-ca", &config.tls_client_ca), ("--jwt-keys", &config.jwt_keys)] {
+            if file.is_some() && matches!(mode, Mode::Plain | Mode::Legacy) {
+                return Err(Failure::usage(format!(
+                    "{flag} needs a secure cluster, and this node would let anyone in without TLS: also give it \
+                     --cluster-secret-file, with a secret from `openssl rand -base64 32`"
+                )));
+            }
         }
         Ok(mode)
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use vaultdb_client::Credentials;
 use vaultdb_config::Config;
-use vaultdb_edge::CertificateRules;
+use vaultdb_edge::{CertificateRules, Issuer, JwtVerifier};
 use vaultdb_kv::{unix_ms, ClusterSecrets, NodeId};
 use vaultdb_storage::write_atomic;
 use vaultdb_tls::{Certificates, ClientTrust};
@@ -24,6 +24,7 @@ pub struct Security {
     pub cluster_secrets: Arc<ClusterSecrets>,
     pub certificates: Certificates,
     pub client_certificates: CertificateRules,
+    pub jwt: Option<Arc<JwtVerifier>>,
     /// Whether this node has just created the cluster secret.
     pub is_founder: bool,
     /// Unknown until the node has joined or created its cluster.
@@ -33,6 +34,8 @@ pub struct Security {
 impl Security {
     /// `None` for a plain node. A node that joins waits until a member answers.
     pub async fn start(mode: Mode, config: &Config) -> Result<Option<Self>, Failure> {
+        // A wrong file must not cost a new node the first steps, which it prints only with a new secret.
+        let jwt = jwt_verifier(config)?;
         let is_founder = mode == Mode::Found;
         let authority_file = config.disk_dir().map(|dir| dir.join(AUTHORITY_FILE));
         let Some(secrets) = mode.obtain_secrets(config).await? else {
@@ -53,6 +56,7 @@ impl Security {
             cluster_secrets,
             certificates,
             client_certificates,
+            jwt,
             is_founder,
             node_id: Arc::default(),
         }))
@@ -78,6 +82,16 @@ impl Security {
             authority_pem: self.certificates.authority_pem(),
         }
     }
+}
+
+fn jwt_verifier(config: &Config) -> Result<Option<Arc<JwtVerifier>>, Failure> {
+    let Config { jwt_keys: Some(file), jwt_issuer: Some(name), jwt_audience: Some(audience), .. } = config
+    else {
+        return Ok(None);
+    };
+    let issuer =
+        Issuer { name: name.clone(), audience: audience.clone(), user_claim: config.jwt_user_claim.clone() };
+    JwtVerifier::open(file, issuer).map(Some).map_err(|reason| Failure::usage(format!("jwt_keys: {reason}")))
 }
 
 /// The names by which others reach the HTTP and etcd ports, without brackets around IPv6 addresses.

@@ -187,6 +187,21 @@ class Launcher:
             return 0, str(error)
         return status, answer.decode()
 
+    def call(self, number: int, method: str, token: str = "", **body: object) -> Any:
+        """A call of the JSON gateway that must succeed."""
+        status, answer = self.request(number, f"/v3/{method}", body, **({"Authorization": token} if token else {}))
+        assert status == 200, f"{method}: {answer}"
+        return json.loads(answer)
+
+    def rehearse(self, number: int, *flags: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        scratch = self.home / "scratch"
+        scratch.mkdir(exist_ok=True)
+        arguments = ["--dry-run", *self.flags(number), *flags]
+        done = servers.run(self.binary, *arguments, cwd=self.home, TMPDIR=str(scratch), **self.variables | variables)
+        assert not any(scratch.iterdir())
+        assert done.stdout.endswith({0: "Result: go\n", 1: "Result: no go\n"}.get(done.returncode, "?")), done.stdout + done.stderr
+        return done
+
     def insist(self, number: int, line: str) -> None:
         clusters.wait_until(line, servers.WAIT_SECONDS_MAX, lambda: self.run(number, line).returncode == 0, 0.2)
 

@@ -2,8 +2,10 @@
 
 import base64
 import random
+import resource
 import socket
 import ssl
+import time
 
 import clusters
 import pytest
@@ -172,3 +174,21 @@ def test_a_certificate_may_do_everything_until_auth_is_enabled(site: Launcher, i
     assert site.ctl(0, "--user root:secret get a", "ada") == "a\n1\n"
     assert ("permission denied" if identifies else "user name is empty") in site.error(0, "get a", "ada")
     assert (site.run(0, "get a", "root").returncode == 0) == identifies
+
+
+@pytest.mark.parametrize("command", ["grpc-proxy start", "gateway start --help"])
+def test_the_proxies_of_etcd_are_refused_with_advice(site: Launcher, command: str) -> None:
+    done = servers.run(site.binary, *command.split())
+    assert done.returncode == 2 and "load balancer" in done.stderr
+
+
+def test_the_metrics_describe_the_process_and_the_member(site: Launcher) -> None:
+    before = time.time()
+    site.start_all([0], site.cluster(0))
+    metrics = dict(line.rsplit(" ", 1) for line in site.request(0, "/metrics")[1].splitlines())
+    # The kernel gives the time of its boot in whole seconds.
+    assert before - 2 <= float(metrics["process_start_time_seconds"]) <= time.time()
+    assert float(metrics["process_cpu_seconds_total"]) > 0
+    assert int(metrics["process_max_fds"]) == resource.prlimit(site.running[0].process.pid, resource.RLIMIT_NOFILE)[0]
+    assert metrics[f'etcd_server_id{{server_id="{site.id_of(0, 0)}"}}'] == "1"
+    assert '"storage":"3.5.0"' in site.request(0, "/version")[1]

@@ -77,5 +77,7 @@ def test_a_cluster_moves_to_vaultdb_and_back(cluster):
     machine = cluster.first
     machine.load(images.VAULTDB_AS_ETCD)
     run_pod(cluster, "first")
+    rehearsal = pages.code(SECTIONS["Rehearse under kubeadm"], "bash", {})
+    assert machine.output("bash", "-c", rehearsal).endswith("Result: go\n")
     move("Move a kubeadm cluster", images.VAULTDB_AS_ETCD)
     move("Move a kubeadm cluster back", images.ETCD)

@@ -76,6 +76,7 @@ pub struct PeerCertificate {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
     peers: Arc<Peers>,
+    key: Arc<OwnKey>,
 }
 
 impl PeerCertificate {
@@ -104,13 +105,23 @@ impl PeerCertificate {
         let mut server = server.with_client_cert_verifier(peers.clone()).with_cert_resolver(key.clone());
         let client =
             ClientConfig::builder_with_provider(suites.0.clone()).with_safe_default_protocol_versions()?;
-        let mut client =
-            client.dangerous().with_custom_certificate_verifier(peers.clone()).with_client_cert_resolver(key);
+        let mut client = client
+            .dangerous()
+            .with_custom_certificate_verifier(peers.clone())
+            .with_client_cert_resolver(key.clone());
         // A resumed session would outlive the certificate that it began with.
         server.send_tls13_tickets = 0;
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
-        Ok(Self { server: server.into(), client: client.into(), peers })
+        Ok(Self { server: server.into(), client: client.into(), peers, key })
+    }
+
+    /// Judges this node's own certificate, as a peer with the same authorities would.
+    ///
+    /// # Errors
+    /// The end of the sentence "the certificate …".
+    pub async fn check_own(&self, side: Side) -> Result<(), String> {
+        self.peers.check_side(&self.key.current().cert, side).await
     }
 
     /// Judges the certificates that a peer has shown in a successful handshake. It may wait for a file or a name server.
@@ -194,12 +205,15 @@ impl Peers {
         let purpose = if matches!(side, Side::Calling(_)) { Purpose::Client } else { Purpose::Server };
         self.verify_for(&[purpose], own, issuers).map_err(|reason| reason.to_string())?;
         match side {
-Side::Called(host) if !is_for_host(own, &host) => Err("is for another host: add this one to its subjectAltName".into()),
-Side::Calling(ip) if self.rules.checks_address && !is_for_caller(own.clone(), ip).await => {
-Err("is for another address: add this one to its subjectAltName, or use --peer-skip-client-san-verification".into())
-}
-_ => Ok(()),
-}
+            Side::Called(host) if !is_for_host(own, &host) => {
+                Err("is for another host: add this one to its subjectAltName".into())
+            }
+            Side::Calling(ip) if self.rules.checks_address && !is_for_caller(own.clone(), ip).await => {
+                let advice = "add this one to its subjectAltName, or use --peer-skip-client-san-verification";
+                Err(format!("is for another address: {advice}"))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

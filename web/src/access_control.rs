@@ -31,6 +31,9 @@ impl From<Denied> for Problem {
                 (Code::Unauthenticated, "the token is not valid: it is unknown, was revoked or has expired")
             }
             Denied::TokenEnded => (Code::Unauthenticated, NO_LONGER_VALID),
+            Denied::OutdatedJwt => {
+                (Code::Unauthenticated, "the token is for another revision of the users and roles")
+            }
             // Not 401, after which clients would not repeat the request. This also happens while the node starts.
             Denied::Unchecked(ReadError::Overloaded) => {
                 (Code::NoLeader, "the token cannot be checked: too many unknown tokens wait for the leader")
@@ -56,7 +59,8 @@ pub(crate) fn caller_of(worker: &Worker, http: &HttpRequest) -> Caller {
     match worker.has_users() {
         true => {
             let header = |name| http.headers().get(name).map(HeaderValue::as_bytes);
-            Caller::with_token(bearer(http.headers())).or_certificate(http.extensions().get(), header)
+            Caller::with_token(bearer(http.headers()), worker.shared.edge.jwt.as_ref())
+                .or_certificate(http.extensions().get(), header)
         }
         false => Caller::trusted(),
     }

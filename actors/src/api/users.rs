@@ -87,6 +87,10 @@ pub async fn sign_in(
     if cluster_secrets.is_none() && !mode.is_etcd() {
         return Ok(None);
     }
+    if state.options.refuses_passwords {
+        log::warn!("refused a password, because --auth-token names no priv-key");
+        return Ok(None);
+    }
     // Also for a known name, so that its answer does not differ from that for an unknown one.
     tokens::look_up(state, deadline).await?;
     let user = known(worker).users().get(name).cloned();

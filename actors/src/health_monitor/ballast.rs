@@ -36,6 +36,11 @@ impl Limits {
         let by_disk = (reserve / RESERVE_PER_BASE_MAX).max(disk_bytes / TOTAL_PER_BASE_MAX);
         Self { base: by_disk.min(setting), total: setting }
     }
+
+    /// The largest ballast of a store without leases: the space for deletes, and one base for the next start.
+    pub(super) fn without_leases(self) -> u64 {
+        self.total.min((DELETES_PER_BASE_MAX + 1) * self.base)
+    }
 }
 
 /// The parts of the ballast. If the setting does not allow all of them, the earlier ones come first.

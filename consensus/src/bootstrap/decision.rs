@@ -240,7 +240,7 @@ fn form(facts: &Facts, expect: usize) -> Step {
     agree(facts, &proposer, Proposal { voters, learners: Vec::new() })
 }
 
-/// The voter with the newest successor of `known` proposes, and its list of members counts.
+/// The newest successor of `known` has the list of members that counts.
 fn take_over(facts: &Facts, known: &ForeignData) -> Step {
     let nodes = facts.newcomers(|_| true);
     let holders = nodes.iter().filter_map(|node| Some((node, node.foreign.as_ref()?)));
@@ -251,7 +251,7 @@ fn take_over(facts: &Facts, known: &ForeignData) -> Step {
     if facts.clusters().any(|(peer, _)| newest.voters().any(|voter| voter.address == peer.address)) {
         return Step::Wait(WaitReason::OtherData);
     }
-    let Some((proposer, _)) = found else { return Step::Wait(WaitReason::Voters) };
+    let Some((most_applied, _)) = found else { return Step::Wait(WaitReason::Voters) };
 
     let voters: Vec<Newcomer> = nodes.iter().filter(|node| votes_in(newest, node)).cloned().collect();
     if voters.iter().flat_map(|node| &node.foreign).any(|data| !data.precedes(newest)) {
@@ -266,7 +266,17 @@ fn take_over(facts: &Facts, known: &ForeignData) -> Step {
         return Step::Wait(WaitReason::TooFewCopies);
     }
     let learners = newest.members.iter().filter(|member| member.is_learner).cloned().collect();
-    agree(facts, proposer, Proposal { voters, learners })
+    let proposer = with_newest_log(&voters).unwrap_or(most_applied).clone();
+    agree(facts, &proposer, Proposal { voters, learners })
+}
+
+/// The voter that would win an election of etcd, and so has every committed revocation (Raft, section 5.4.1). Returns `None` if the
+/// end of a log is unknown.
+fn with_newest_log(voters: &[Newcomer]) -> Option<&Newcomer> {
+    let holders = voters.iter().filter_map(|node| Some((node, node.foreign.as_ref()?)));
+    let ranked: Option<Vec<_>> =
+        holders.map(|(node, data)| Some((Reverse((data.log_end?, data.position)), node))).collect();
+    ranked?.into_iter().min().map(|(_, node)| node)
 }
 
 fn agree(facts: &Facts, proposer: &Newcomer, proposal: Proposal) -> Step {

@@ -16,7 +16,8 @@ pub(crate) mod server;
 pub(crate) mod tcp;
 mod votes;
 
+pub use etcd_peer::rehearse_call;
 /// Tests use these to speak the protocol themselves.
 #[doc(hidden)]
 pub use message::{Request, Response};
-pub use tcp::{Accept, Connection, Dial, Tcp, TcpAccept};
+pub use tcp::{call_peers_from, Accept, Connection, Dial, Tcp, TcpAccept};

@@ -1,12 +1,21 @@
 //! The byte streams between nodes: TCP, or whatever a test puts in its place.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::OnceLock;
 
 use futures::future::{select_all, BoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use vaultdb_client::resolver;
+
+/// Like the table of the resolver, this belongs to the process.
+static SOURCE_IP: OnceLock<IpAddr> = OnceLock::new();
+
+/// Makes all later connections to peers come from this address. Otherwise the system chooses one. Only the first call counts.
+pub fn call_peers_from(ip: IpAddr) {
+    SOURCE_IP.get_or_init(|| ip);
+}
 
 pub struct Connection {
     pub read: Box<dyn AsyncRead + Send + Unpin>,
@@ -54,7 +63,24 @@ fn halves(stream: TcpStream) -> io::Result<Connection> {
 async fn connect(addr: &str) -> io::Result<TcpStream> {
     let invalid = || io::Error::new(io::ErrorKind::InvalidInput, "not an address of the form host:port");
     let (host, port) = split_address(addr).ok_or_else(invalid)?;
-    resolver::connect(host, port).await
+    let Some(&source) = SOURCE_IP.get() else { return resolver::connect(host, port).await };
+    let mut last_error = io::ErrorKind::AddrNotAvailable.into();
+    for address in resolver::addresses(host, port).await? {
+        match connect_from(source, address).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+async fn connect_from(source: IpAddr, address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Behind a NAT, the machine lacks the address. The peer decides whether another one will do.
+    if let Err(error) = socket.bind((source, 0).into()) {
+        log::warn!("cannot call {address} from {source}: {error}; the system chooses another address");
+    }
+    socket.connect(address).await
 }
 
 #[derive(Default)]

@@ -126,7 +126,14 @@ fn foreign(owner: usize, data: Data) -> ForeignData {
     let members =
         NODES.into_iter().filter(|node| data != Data::Split || *node == owner).map(member).collect();
     let origin = ForeignOrigin { cluster_id: 1, restored };
-    ForeignData { origin, member_id: owner as u64, position, revision: position, members }
+    ForeignData {
+        origin,
+        member_id: owner as u64,
+        position,
+        revision: position,
+        members,
+        log_end: Some((1, position)),
+    }
 }
 
 fn action(step: Step) -> Action {

@@ -108,8 +108,7 @@ impl Auth {
     }
 
     pub(crate) fn write(&self, file: &mut Builder<'_>) -> io::Result<()> {
-        // etcd counts from 1.
-        let revision = (self.users.revision() + 1).to_be_bytes().to_vec();
+        let revision = self.users.etcd_revision().to_be_bytes().to_vec();
         let state = [(AUTH_ENABLED.into(), vec![self.is_enabled.into()]), (AUTH_REVISION.into(), revision)];
         file.bucket(AUTH, state.map(Ok))?;
         let users = self.users.users().values().map(|user| {

@@ -1,5 +1,6 @@
 //! etcd's state in one file: a snapshot, or `member/snap/db` of a data directory. A snapshot only adds its SHA-256.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::BufRead;
 use std::path::Path;
@@ -18,8 +19,8 @@ use crate::bbolt::BoltFile;
 use crate::error::{damaged, quoted, refused, Result};
 use crate::records;
 use crate::schema::{
-    decode, Alarm, Position, ALARMS, ALARM_CORRUPT, AUTH, AUTH_ENABLED, COMPACTIONS, CONSISTENT_INDEX, KEYS,
-    LEASES, META, ROLES, STORAGE_VERSION, USERS,
+    decode, Alarm, Position, ALARMS, ALARM_CORRUPT, AUTH, AUTH_ENABLED, AUTH_REVISION, COMPACTIONS,
+    CONSISTENT_INDEX, KEYS, LEASES, META, ROLES, STORAGE_VERSION, USERS,
 };
 use crate::section::{read_bytes, Section};
 
@@ -39,6 +40,8 @@ pub struct Database {
     /// Whether etcd reads its members from here, which it does from storage version 3.6 on.
     pub(crate) has_true_members: bool,
     pub(crate) file: BoltFile,
+    /// These leases and their keys are left out, although the file has them.
+    revoked: BTreeSet<i64>,
 }
 
 impl Database {
@@ -72,10 +75,23 @@ impl Database {
         let revision = positions.iter().try_fold(1, |highest: Revision, position| {
             Position::decode(position).map(|position| highest.max(position.revision))
         })?;
-        let index = file.get(META, CONSISTENT_INDEX)?.map_or(Ok([0; 8]), |index| index[..].try_into());
-        let consistent_index = u64::from_be_bytes(index.map_err(|_| damaged("its log index is malformed"))?);
+        let consistent_index = read_number(&file, META, CONSISTENT_INDEX)?;
         let is_auth_enabled = file.get(AUTH, AUTH_ENABLED)?.is_some_and(|flag| flag[..] != [0]);
-        Ok(Self { revision, consistent_index, is_auth_enabled, has_checksum, has_true_members, file })
+        Ok(Self {
+            revision,
+            consistent_index,
+            is_auth_enabled,
+            has_checksum,
+            has_true_members,
+            file,
+            revoked: BTreeSet::new(),
+        })
+    }
+
+    /// Each lease takes a revision. In etcd, one without keys takes none, so no revision that a client has seen gets another meaning.
+    pub(crate) fn revoke(&mut self, leases: BTreeSet<i64>) {
+        self.revision += leases.len() as u64;
+        self.revoked = leases;
     }
 
     /// Of the keys with their history, the leases, the users and the roles.
@@ -110,7 +126,8 @@ impl Database {
     pub fn credentials(&self) -> Result<Tokens> {
         let all = read_users(&self.file)?;
         let users = Users::clone(all.users()).with_auth_enabled(self.is_auth_enabled);
-        Ok(all.with_users(users))
+        let revision = read_number(&self.file, AUTH, AUTH_REVISION)?;
+        Ok(all.with_users(users.with_etcd_revision(revision)))
     }
 
     /// The leases and the current keys, as a backup has them. They are sorted first, in a temporary file of about the same size.
@@ -127,8 +144,15 @@ impl Database {
         bounds: &KeyBounds,
         scratch_dir: &Path,
     ) -> Result<impl Iterator<Item = Result<Piece>>> {
-        records::pieces(&self.file, bounds, scratch_dir)
+        records::pieces(&self.file, &self.revoked, bounds, scratch_dir)
     }
+}
+
+/// A missing number is 0. etcd's counters never reach the highest bit.
+fn read_number(file: &BoltFile, bucket: &str, name: &str) -> Result<u64> {
+    let bytes = file.get(bucket, name)?.map_or(Ok([0; 8]), |bytes| bytes[..].try_into());
+    let number = bytes.ok().and_then(|bytes| i64::from_be_bytes(bytes).try_into().ok());
+    number.ok_or_else(|| damaged(format!("its {name} is malformed")))
 }
 
 /// The size without the SHA-256.

@@ -1,13 +1,15 @@
-//! The data directory of an etcd that has stopped, or that `etcdutl snapshot restore` has created.
+//! The data directory of an etcd, or one that `etcdutl snapshot restore` has created.
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use vaultdb_kv::Revision;
+
 use crate::database::Database;
 use crate::error::{damaged, EtcdDataError, Result};
 use crate::members::{Member, Members};
-use crate::wal::{self, numbered_files, Identity};
+use crate::wal::{self, numbered_files, Applied, Identity};
 
 const DATABASE: &str = "member/snap/db";
 const WAL: &str = "member/wal";
@@ -24,7 +26,13 @@ pub struct DataDirectory {
     /// It is not among the members if it was removed.
     pub member_id: u64,
     pub cluster_id: u64,
+    /// It includes the revocations of leases that are only in the log.
     pub database: Database,
+    /// The revision of the database without those revocations.
+    pub stored_revision: Revision,
+    /// The term and the index of the last entry of the log. `None` if the database is ahead of the log.
+    pub log_end: Option<(u64, u64)>,
+    applied: Applied,
     dir: PathBuf,
     wal: PathBuf,
 }
@@ -39,7 +47,7 @@ pub struct Membership {
 
 impl DataDirectory {
     /// # Errors
-    /// Also if an etcd runs on it, or if its log has changes that its database lacks.
+    /// Also if an etcd runs on it, or if its log has other changes than revocations that its database lacks.
     pub fn open(dir: &Path) -> Result<Self> {
         Self::open_with(dir, None)
     }
@@ -49,15 +57,31 @@ impl DataDirectory {
     /// # Errors
     /// As [`DataDirectory::open`].
     pub fn open_with(dir: &Path, wal_dir: Option<&Path>) -> Result<Self> {
+        let database = File::open(dir.join(DATABASE)).map_err(Into::into).and_then(Database::open);
+        let database = database.map_err(in_part(DATABASE))?;
+        Self::read(dir, wal_dir, database.consistent_index, database)
+    }
+
+    /// Opens the directory of an etcd that is running, with a snapshot of that member in the place of its database.
+    ///
+    /// # Errors
+    /// Also if etcd changes a part of its log while that is read. Another attempt can succeed.
+    pub fn open_running(dir: &Path, wal_dir: Option<&Path>, snapshot: Database) -> Result<Self> {
+        // By the time that etcd stops, it will have applied all that its log has now.
+        Self::read(dir, wal_dir, u64::MAX, snapshot)
+    }
+
+    fn read(dir: &Path, wal_dir: Option<&Path>, applied_index: u64, mut database: Database) -> Result<Self> {
         let has_log =
             |wal: &&Path| wal.exists() && !numbered_files(wal, ".wal").is_ok_and(|files| files.is_empty());
         let wal = wal_dir.filter(has_log).map_or_else(|| dir.join(WAL), Path::to_owned);
-        let database = File::open(dir.join(DATABASE)).map_err(Into::into).and_then(Database::open);
-        let database = database.map_err(in_part(DATABASE))?;
-        let applied = database.consistent_index;
-        let Identity { member_id, cluster_id } =
-            wal::read(&wal, applied, applied).map_err(in_part(WAL))?.identity;
-        Ok(Self { member_id, cluster_id, database, dir: dir.into(), wal })
+        let applied = Applied { index: applied_index, is_auth_enabled: database.is_auth_enabled };
+        let log = wal::read(&wal, database.consistent_index, applied).map_err(in_part(WAL))?;
+        let Identity { member_id, cluster_id } = log.identity;
+        let log_end = Some(log.end).filter(|(_, index)| *index >= database.consistent_index);
+        let stored_revision = database.revision;
+        database.revoke(log.revocations.into_values().collect());
+        Ok(Self { member_id, cluster_id, database, stored_revision, log_end, applied, dir: dir.into(), wal })
     }
 
     /// # Errors
@@ -94,7 +118,7 @@ impl DataDirectory {
     }
 
     fn read_log(&self, after: u64) -> Result<wal::Log> {
-        wal::read(&self.wal, after, self.database.consistent_index).map_err(in_part(WAL))
+        wal::read(&self.wal, after, self.applied).map_err(in_part(WAL))
     }
 }
 

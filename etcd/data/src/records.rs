@@ -1,5 +1,6 @@
 //! Finds the current keys and the leases in etcd's history.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::iter::{from_fn, Peekable};
 use std::path::Path;
@@ -24,10 +25,12 @@ const PIECE_LEASES_MAX: usize = 1_000;
 
 pub(crate) fn pieces(
     file: &BoltFile,
+    revoked: &BTreeSet<i64>,
     bounds: &KeyBounds,
     scratch_dir: &Path,
 ) -> Result<impl Iterator<Item = Result<Piece>>> {
-    let leases = read_leases(file)?;
+    let (ended, leases): (Vec<_>, Vec<_>) =
+        read_leases(file)?.into_iter().partition(|lease| revoked.contains(&lease.id));
     let mut changes = sort_changes(file, bounds, scratch_dir)?.entries()?.peekable();
     let mut sent_leases = 0;
     Ok(from_fn(move || {
@@ -36,7 +39,7 @@ pub(crate) fn pieces(
             return Some(Ok(Piece::Leases(next.iter().filter_map(lease).collect())));
         }
         changes.peek()?;
-        Some(next_block(&mut changes, &leases).map(Piece::Block))
+        Some(next_block(&mut changes, &leases, &ended).map(Piece::Block))
     }))
 }
 
@@ -97,22 +100,32 @@ fn sort_changes(file: &BoltFile, bounds: &KeyBounds, scratch_dir: &Path) -> Resu
 fn next_block(
     changes: &mut Peekable<impl Iterator<Item = io::Result<Entry>>>,
     leases: &[StoredLease],
+    ended: &[StoredLease],
 ) -> Result<Vec<Record>> {
     let (mut records, mut bytes) = (Vec::new(), 0);
     while let Some((key, stored)) = changes.next_if(|_| bytes < PIECE_BYTES).transpose()? {
         let is_replaced = matches!(changes.peek(), Some(Ok((next, _))) if *next == key);
-        if !is_replaced && !stored.is_empty() {
-            bytes += stored.len() + RECORD_OVERHEAD_BYTES;
-            records.push(record(decode("a key", Bytes::from(stored))?, leases)?);
+        if is_replaced || stored.is_empty() {
+            continue;
+        }
+        let stored_bytes = stored.len();
+        let current: KeyValue = decode("a key", Bytes::from(stored))?;
+        if !has_lease(ended, current.lease) {
+            bytes += stored_bytes + RECORD_OVERHEAD_BYTES;
+            records.push(record(current, leases)?);
         }
     }
     Ok(records)
 }
 
+fn has_lease(sorted: &[StoredLease], id: i64) -> bool {
+    sorted.binary_search_by_key(&id, |lease| lease.id).is_ok()
+}
+
 fn record(stored: KeyValue, leases: &[StoredLease]) -> Result<Record> {
     let KeyValue { key, created, revision, version, value, lease } = stored;
     // etcd, too, keeps a key whose lease is missing, and it never expires.
-    let lease = LeaseId::new(lease).filter(|_| leases.binary_search_by_key(&lease, |known| known.id).is_ok());
+    let lease = LeaseId::new(lease).filter(|_| has_lease(leases, lease));
     match Key::new(key.clone()) {
         Ok(key) if value.len() <= VALUE_BYTES_MAX_MAX => {
             Ok((key, Versioned { value, revision, created, version, lease }))

@@ -1,4 +1,4 @@
-//! The buckets and records that etcd 3.4 to 3.6 keep in bbolt, as `server/storage/schema` of etcd defines them. Numbers in keys
+//! The buckets and records that etcd 3.4 to 3.7 keep in bbolt, as `server/storage/schema` of etcd defines them. Numbers in keys
 //! and values are big-endian.
 
 use bytes::{Buf, Bytes};

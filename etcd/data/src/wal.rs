@@ -1,4 +1,4 @@
-//! Reads etcd's write-ahead log, to find out whose it is, how its members have changed, and whether the database has all of its changes.
+//! Reads etcd's write-ahead log, to find out whose it is, how its members have changed, and which changes the database lacks.
 //!
 //! etcd acknowledges a write once it is in the log, and commits the database later. Invariant: in doubt, an entry is a change.
 
@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 use prost::encoding::{decode_key, skip_field, DecodeContext};
 use prost::Message;
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
+use vaultdb_kv::users::ROOT;
 
 use crate::error::{damaged, refused, EtcdDataError, Result};
 use crate::schema::decode;
@@ -28,6 +29,8 @@ const FIELD_OF_V2: u32 = 2;
 /// checkpoint; signing in and reading users and roles; the version of the cluster, the name of a member, a downgrade.
 const HARMLESS_FIELDS: [u32; 15] =
     [1, 100, 3, 7, 10, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302];
+/// A leader without a quorum logs at most 1,000 revocations a second, and only until it steps down.
+const REVOCATIONS_MAX: usize = 1_000_000;
 
 /// `walpb.Record`.
 #[derive(Message)]
@@ -56,6 +59,8 @@ struct Entry {
     /// Not 0 if it changes the members.
     #[prost(uint64, tag = "1")]
     kind: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
     #[prost(uint64, tag = "3")]
     index: u64,
     #[prost(bytes = "bytes", tag = "4")]
@@ -71,56 +76,138 @@ struct Snapshot {
     term: u64,
 }
 
+/// The fields of `InternalRaftRequest` that a revocation has.
+#[derive(Message)]
+struct Request {
+    #[prost(message, optional, tag = "9")]
+    revocation: Option<Revocation>,
+    #[prost(message, optional, tag = "100")]
+    header: Option<RequestHeader>,
+}
+
+/// `etcdserverpb.LeaseRevokeRequest`.
+#[derive(Message)]
+struct Revocation {
+    #[prost(int64, tag = "1")]
+    lease: i64,
+}
+
+#[derive(Message)]
+struct RequestHeader {
+    #[prost(string, tag = "2")]
+    user: String,
+}
+
+/// The state of the database that the log is compared with.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Applied {
+    pub(crate) index: u64,
+    pub(crate) is_auth_enabled: bool,
+}
+
+/// What an entry would do to the database.
+enum Effect {
+    Nothing,
+    Revocation { lease: i64 },
+    OtherChange,
+}
+
+#[derive(Debug, Default)]
 pub(crate) struct Log {
     pub(crate) identity: Identity,
     /// The term and the index of each.
     pub(crate) snapshots: BTreeSet<(u64, u64)>,
     /// By their index. All are committed, since the database has applied them.
     pub(crate) member_changes: BTreeMap<u64, Bytes>,
+    /// The leases whose revocations the database lacks, by the index of the entry.
+    pub(crate) revocations: BTreeMap<u64, i64>,
+    /// The term and the index of the last entry.
+    pub(crate) end: (u64, u64),
+    /// The index of the first other change that the database lacks.
+    first_change: Option<u64>,
+}
+
+impl Log {
+    fn add(&mut self, entry: Entry, after: u64, applied: Applied) {
+        // An entry replaces those with the same or a higher index.
+        self.first_change.take_if(|index| *index >= entry.index);
+        self.member_changes.split_off(&entry.index);
+        self.revocations.split_off(&entry.index);
+        self.end = (entry.term, entry.index);
+        if entry.index > after && entry.kind != 0 {
+            self.member_changes.insert(entry.index, entry.request.clone());
+        }
+        if entry.index <= applied.index {
+            return;
+        }
+        match effect(&entry, applied.is_auth_enabled) {
+            Effect::Nothing => {}
+            Effect::Revocation { lease } if self.revocations.len() < REVOCATIONS_MAX => {
+                self.revocations.insert(entry.index, lease);
+            }
+            Effect::Revocation { .. } | Effect::OtherChange => {
+                self.first_change.get_or_insert(entry.index);
+            }
+        }
+    }
 }
 
 /// Reads what follows the index `after`.
 ///
 /// # Errors
-/// Also if an entry after `applied` may change the data or the members.
-pub(crate) fn read(dir: &Path, after: u64, applied: u64) -> Result<Log> {
-    let (mut identity, mut first_change) = (None, None);
-    let (mut snapshots, mut member_changes) = (BTreeSet::new(), BTreeMap::new());
+/// Also if an entry that is not applied may change the data or the members, other than by revoking a lease.
+pub(crate) fn read(dir: &Path, after: u64, applied: Applied) -> Result<Log> {
+    let mut log = Log::default();
+    let mut identity = None;
     for path in files_after(dir, after)? {
-        let (mut source, mut checksum) = (BufReader::new(File::open(&path)?), 0);
+        let mut source = BufReader::new(File::open(&path)?);
+        let mut checksum = 0;
         while let Some(Record { kind, data, .. }) = read_record(&mut source, &mut checksum)? {
             match kind {
                 IDENTITY => identity = Some(decode("the head of its log", data)?),
-                ENTRY => {
-                    let entry: Entry = decode("an entry of its log", data)?;
-                    // An entry replaces those with the same or a higher index.
-                    first_change = first_change.filter(|index| *index < entry.index);
-                    member_changes.split_off(&entry.index);
-                    if entry.index > after && entry.kind != 0 {
-                        member_changes.insert(entry.index, entry.request.clone());
+                ENTRY => log.add(decode("an entry of its log", data)?, after, applied),
+                SNAPSHOT => {
+                    let Snapshot { index, term } = decode("a snapshot in its log", data)?;
+                    if index > applied.index {
+                        return Err(ahead(index, applied.index));
                     }
-                    if entry.index > applied && (entry.kind != 0 || !is_harmless(entry.request)) {
-                        first_change.get_or_insert(entry.index);
+                    log.snapshots.insert((term, index));
+                    // A snapshot from the leader replaces a log that is behind it, or is of an earlier term.
+                    if log.end < (term, index) {
+                        log.end = (term, index);
+                        log.revocations.clear();
                     }
                 }
-                SNAPSHOT => match decode::<Snapshot>("a snapshot in its log", data)? {
-                    Snapshot { index, .. } if index > applied => return Err(ahead(index, applied)),
-                    Snapshot { index, term } => {
-                        snapshots.insert((term, index));
-                    }
-                },
                 _ => {}
             }
         }
     }
-    if let Some(index) = first_change {
-        return Err(ahead(index, applied));
+    if let Some(index) = log.first_change {
+        return Err(ahead(index, applied.index));
     }
-    Ok(Log {
-        identity: identity.ok_or_else(|| damaged("its log names no member"))?,
-        snapshots,
-        member_changes,
-    })
+    log.identity = identity.ok_or_else(|| damaged("its log names no member"))?;
+    Ok(log)
+}
+
+fn effect(entry: &Entry, is_auth_enabled: bool) -> Effect {
+    if entry.kind != 0 {
+        return Effect::OtherChange;
+    }
+    if is_harmless(entry.request.clone()) {
+        return Effect::Nothing;
+    }
+    let Ok(Request { revocation: Some(Revocation { lease }), header }) =
+        Request::decode(entry.request.clone())
+    else {
+        return Effect::OtherChange;
+    };
+    // etcd checks the permissions only when it applies the entry. It revokes an expired lease as root.
+    match header.unwrap_or_default().user.as_str() {
+        user if user == ROOT || !is_auth_enabled => Effect::Revocation { lease },
+        // A request without a user may delete no key.
+        "" => Effect::Nothing,
+        _ => Effect::OtherChange,
+    }
 }
 
 fn ahead(index: u64, applied: u64) -> EtcdDataError {
@@ -207,11 +294,23 @@ mod tests {
     const ANNOUNCE: &[u8] = b"\x08\x01\x12\x03PUT\x22\x02{}";
 
     fn entry(index: u64, request: &'static [u8]) -> KindAndData {
-        (ENTRY, Entry { kind: 0, index, request: request.into() }.encode_to_vec())
+        (ENTRY, Entry { kind: 0, term: 1, index, request: request.into() }.encode_to_vec())
+    }
+
+    fn revocation(index: u64, lease: i64, user: &str) -> KindAndData {
+        let request = Request {
+            revocation: Some(Revocation { lease }),
+            header: Some(RequestHeader { user: user.into() }),
+        };
+        entry(index, request.encode_to_vec().leak())
+    }
+
+    fn refusal(files: &[(u64, &[KindAndData])]) -> String {
+        read_files(files, true).err().map(|error| error.to_string()).unwrap_or_default()
     }
 
     /// With a database that ends at entry 5. Each file is given with its first index.
-    fn refusal(files: &[(u64, &[KindAndData])]) -> String {
+    fn read_files(files: &[(u64, &[KindAndData])], is_auth_enabled: bool) -> Result<Log> {
         let (dir, mut checksum) = (tempfile::tempdir().expect("a directory"), 0);
         for (sequence, (first_index, records)) in files.iter().enumerate() {
             let head = [(CHECKSUM, Vec::new()), (IDENTITY, b"\x08\x01\x10\x02".to_vec())];
@@ -223,7 +322,27 @@ mod tests {
             let name = format!("{sequence:016x}-{first_index:016x}.wal");
             fs::write(dir.path().join(name), Vec::from_iter(framed)).expect("written");
         }
-        read(dir.path(), 5, 5).err().map(|error| error.to_string()).unwrap_or_default()
+        read(dir.path(), 5, Applied { index: 5, is_auth_enabled })
+    }
+
+    #[test]
+    fn revocations_that_etcd_would_apply_are_collected() {
+        let leases = |records: &[KindAndData], is_auth_enabled| {
+            Vec::from_iter(
+                read_files(&[(0, records)], is_auth_enabled).expect("accepted").revocations.into_values(),
+            )
+        };
+        let logged = [revocation(5, 50, ROOT), revocation(6, 60, ROOT), revocation(7, 70, "")];
+        assert_eq!(leases(&logged, false), [60, 70]);
+        assert_eq!(leases(&logged, true), [60]);
+        assert_eq!(
+            leases(&[&logged[..], &[entry(7, b"")]].concat(), false),
+            [60],
+            "replaced by a new leader"
+        );
+        let snapshot = (SNAPSHOT, Snapshot { index: 5, term: 2 }.encode_to_vec());
+        assert!(leases(&[&logged[..], &[snapshot]].concat(), false).is_empty());
+        assert!(refusal(&[(0, &[revocation(6, 60, "ada")])]).starts_with("entry 6 of etcd's log"));
     }
 
     #[test]
@@ -233,7 +352,7 @@ mod tests {
             ""
         );
         assert_eq!(refusal(&[(0, &[entry(6, PUT)]), (7, &[entry(6, b"")])]), "", "replaced by a new leader");
-        let new_member = (ENTRY, Entry { kind: 1, index: 7, request: Bytes::new() }.encode_to_vec());
+        let new_member = (ENTRY, Entry { kind: 1, term: 1, index: 7, request: Bytes::new() }.encode_to_vec());
         let snapshot = (SNAPSHOT, Snapshot { index: 7, term: 2 }.encode_to_vec());
         for change in [entry(7, PUT), entry(7, b"\xfa\x7f\x00"), new_member, snapshot] {
             let refused = refusal(&[(0, &[entry(6, b""), change]), (8, &[entry(8, b"")])]);

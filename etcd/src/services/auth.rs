@@ -33,8 +33,7 @@ pub(crate) fn status(_: AuthStatusRequest, call: &Call) -> Result<AnswerBody, Er
         call.caller.check(&Need::Admin)?;
     }
     let header = call.worker.header(call.worker.node.revision());
-    // etcd counts from 1.
-    let auth_revision = users::known(&call.worker.node).revision() + 1;
+    let auth_revision = users::known(&call.worker.node).etcd_revision();
     Ok(call.reply(&AuthStatusResponse { header, enabled: call.worker.is_auth_enabled(), auth_revision }))
 }
 
@@ -69,7 +68,7 @@ pub(super) fn require_security(call: &Call) -> Result<(), Error> {
     call.worker.is_secure().then_some(()).ok_or(NOT_SECURE)
 }
 
-/// The password is that of a user, or the access token of that name. Either way, the answer is valid on all nodes.
+/// The password is that of a user, or the access token or JWT of that name. Either way, the answer is valid on all nodes.
 pub(crate) async fn authenticate(
     AuthenticateRequest { name, password }: AuthenticateRequest,
     call: &mut Call,
@@ -98,13 +97,16 @@ async fn is_token_of(name: &str, password: &str, call: &mut Call) -> Result<bool
         Some(Principal::Token(token)) => token.name == name,
         // Admin tokens from the cluster secret have no name.
         Some(Principal::Admin) => name == ROOT,
+        Some(Principal::User(account)) => call.caller.has_jwt() && account.user.name == name,
         _ => false,
     })
 }
 
 /// Makes the token that of the call. Returns whether it is valid.
 async fn admit(token: &str, call: &mut Call) -> Result<bool, Error> {
-    call.caller = Caller::with_token(Some(token));
+    // etcd takes no JWT as a password.
+    let jwt = call.worker.shared.edge.jwt.as_ref().filter(|_| !call.worker.node.mode().is_etcd());
+    call.caller = Caller::with_token(Some(token), jwt);
     match call.admit().await {
         Err(error) if [Error::NO_TOKEN, Error::INVALID_TOKEN].contains(&error) => Ok(false),
         admitted => admitted.map(|()| true),

@@ -42,6 +42,11 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Replaces the token by one that another service has issued.
+    pub(super) fn with_token(self, token: HeaderValue) -> Self {
+        Self { token: Some(token).into(), ..self }
+    }
+
     pub(super) async fn call(
         &self,
         method: Method,

@@ -10,8 +10,6 @@ use crate::error::Error;
 
 /// Of a text from the source that an error repeats.
 const QUOTED_CHARS_MAX: usize = 300;
-/// etcd's answer to a token from before a change of its users or roles.
-const OLD_TOKEN: &str = "etcdserver: revision of auth store is old";
 /// A part of an error that no retry ends, and what to do about it.
 const ADVICE: [(&str, &str); 4] = [
     ("user name is empty", "Give --etcd-user"),
@@ -22,7 +20,8 @@ const ADVICE: [(&str, &str); 4] = [
 
 /// Whether signing in again helps.
 pub(super) fn needs_token(status: &Status) -> bool {
-    [&*Error::NO_TOKEN.text, &*Error::INVALID_TOKEN.text, OLD_TOKEN].contains(&status.message())
+    [&*Error::NO_TOKEN.text, &*Error::INVALID_TOKEN.text, &*Error::OUTDATED_TOKEN.text]
+        .contains(&status.message())
 }
 
 pub(super) fn of_status(status: &Status) -> SourceError {

@@ -35,9 +35,24 @@ impl<B: Body<Data = Bytes, Error: std::error::Error + 'static> + Unpin> Messages
 
     /// The answer of a call that has one small message.
     pub(super) async fn only<M: Message + Default>(mut self) -> Result<M, SourceError> {
+        let message = self.read_small().await?;
+        self.end().await.map(|()| message)
+    }
+
+    /// The next of several small messages. Returns `None` after the last.
+    pub(super) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, SourceError> {
+        while self.buffer.is_empty() {
+            if !self.receive().await? {
+                return Ok(None);
+            }
+        }
+        self.read_small().await.map(Some)
+    }
+
+    async fn read_small<M: Message + Default>(&mut self) -> Result<M, SourceError> {
         let mut message = M::default();
         match self.read_part(&mut message).await? {
-            true => self.end().await.map(|()| message),
+            true => Ok(message),
             false => Err(malformed(format!("more than {PART_BYTES} bytes"))),
         }
     }

@@ -4,7 +4,7 @@
 //! 2. `messages` decodes answers in parts, because etcd limits their number of keys or revisions but not their size.
 //! 3. `head` reads the revision. `pages` reads the keys, in the requests that `key_ranges` plans. `watch` reads all changes,
 //!    and `credentials` the tokens, users and roles.
-//! 4. This file offers them to following, and `import` to `vaultdb import`.
+//! 4. This file offers them to following, `import` to `vaultdb import`, and `running_etcd` to the rehearsal of a takeover.
 //!
 //! Invariant: no error contains a password, a token or a private key.
 
@@ -17,6 +17,7 @@ mod key_ranges;
 mod messages;
 mod pages;
 mod records;
+mod running_etcd;
 mod transport;
 mod watch;
 
@@ -36,6 +37,7 @@ use vaultdb_kv::{KeyBounds, LeaseId, Revision, Ttl};
 use self::connection::Connection;
 pub use self::import::EtcdRange;
 use self::records::{unsigned, ALL_KEYS};
+pub use self::running_etcd::RunningEtcd;
 use crate::method::Method;
 use crate::proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,

@@ -73,6 +73,17 @@ impl Users {
         self.revision
     }
 
+    /// The revision as etcd counts it: from 1, and without `auth enable`. A JWT that names an earlier one is outdated.
+    pub fn etcd_revision(&self) -> u64 {
+        self.revision + 1 - u64::from(self.is_auth_enabled)
+    }
+
+    /// Continues the count of an etcd, so that its outdated JWTs stay outdated.
+    #[must_use]
+    pub fn with_etcd_revision(self, etcd_revision: u64) -> Self {
+        Self { revision: self.revision + etcd_revision.saturating_sub(self.etcd_revision()), ..self }
+    }
+
     pub fn users(&self) -> &BTreeMap<String, Arc<User>> {
         &self.users
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use sha2::{Digest, Sha256};
 use vaultdb_consensus::bootstrap::{known_member, renew_instance, KnownMember};
-use vaultdb_etcd_data::{is_data_directory, DataDirectory, Database, Membership};
+use vaultdb_etcd_data::{is_data_directory, DataDirectory, Database, EtcdDataError, Membership};
 use vaultdb_kv::text::hex;
 use vaultdb_storage::write_atomic;
 
@@ -32,6 +32,26 @@ pub enum Content {
 /// # Errors
 /// If the directory is in doubt, or etcd's data cannot be used.
 pub fn examine(layout: &Layout) -> Result<Content, Failure> {
+    match own_content(layout)? {
+        Some(content) => Ok(content),
+        None => content_of_etcd(layout, DataDirectory::open_with(&layout.dir, layout.wal_dir.as_deref())),
+    }
+}
+
+pub fn content_of_etcd(
+    layout: &Layout,
+    opened: Result<DataDirectory, EtcdDataError>,
+) -> Result<Content, Failure> {
+    let data = opened.map_err(|error| refusal(layout, error))?;
+    let membership = data.membership().map_err(|error| refusal(layout, error))?;
+    Ok(Content::OfEtcd(data.into(), membership))
+}
+
+/// Returns `None` if the node would take over etcd's data. This also works while etcd runs.
+///
+/// # Errors
+/// If the directory is in doubt.
+pub fn own_content(layout: &Layout) -> Result<Option<Content>, Failure> {
     let (dir, own_dir) = (&layout.dir, layout.own_dir());
     if was_started(dir) {
         return Err(refusal(
@@ -48,7 +68,7 @@ pub fn examine(layout: &Layout) -> Result<Content, Failure> {
     let member = known_member(&own_dir);
     let is_retired = layout.database().is_dir() || (layout.has_retired_etcd() && !layout.database().exists());
     if is_retired || !is_data_directory(dir) {
-        return Ok(member.map_or(Content::Nothing, Content::OfMember));
+        return Ok(Some(member.map_or(Content::Nothing, Content::OfMember)));
     }
     let found = fingerprint(layout)?;
     match member {
@@ -57,7 +77,7 @@ pub fn examine(layout: &Layout) -> Result<Content, Failure> {
             "it has new files of etcd beside those of an earlier takeover: to start from the new ones, move \
              member/vaultdb/ and member/former-etcd/ away",
         )),
-        Some(member) if is_origin(&layout.home(), &found) => Ok(Content::OfMember(member)),
+        Some(member) if is_origin(&layout.home(), &found) => Ok(Some(Content::OfMember(member))),
         Some(_) => Err(refusal(layout, format_args!(
             "etcd's data have changed since VaultDB has started here: move {} away to start from them, or member/snap and \
              member/wal to keep the data of VaultDB",
@@ -66,11 +86,7 @@ pub fn examine(layout: &Layout) -> Result<Content, Failure> {
         None if !layout.is_beside_member && is_origin(dir, &found) => Err(refusal(layout, format_args!(
             "etcd's data lack all that VaultDB has written here: remove member/ to start empty, or {ORIGIN_FILE} to start from them"
         ))),
-        None => {
-            let data = DataDirectory::open_with(dir, layout.wal_dir.as_deref()).map_err(|error| refusal(layout, error))?;
-            let membership = data.membership().map_err(|error| refusal(layout, error))?;
-            Ok(Content::OfEtcd(data.into(), membership))
-        }
+        None => Ok(None),
     }
 }
 

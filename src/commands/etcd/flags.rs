@@ -15,11 +15,11 @@ pub const OBEYED: &str = "name data-dir config-file listen-client-urls listen-cl
     watch-progress-notify-interval log-level host-whitelist wal-dir cipher-suites client-crl-file peer-crl-file \
     client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname peer-skip-client-san-verification? \
     auth-token auth-token-ttl enable-grpc-gateway? max-concurrent-streams max-learners client-cert-allowed-cn \
-    warning-apply-duration warning-unary-request-duration";
+    warning-apply-duration warning-unary-request-duration feature-gates set-member-localaddr? cors";
 
 /// They tune what a node does not have, or ask for what it does anyway.
 const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-entries max-snapshots max-wals \
-    initial-election-tick-advance? strict-reconfig-check? pre-vote? feature-gates initial-corrupt-check? \
+    initial-election-tick-advance? strict-reconfig-check? pre-vote? initial-corrupt-check? \
     corrupt-check-time compact-hash-check-enabled? compact-hash-check-time compaction-batch-limit \
     compaction-sleep-interval backend-batch-interval backend-batch-limit backend-bbolt-freelist-type \
     bootstrap-defrag-threshold-megabytes enable-lease-checkpoint? enable-lease-checkpoint-persist? \
@@ -27,8 +27,8 @@ const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-ent
     downgrade-check-time wait-cluster-ready-timeout \
     grpc-keepalive-min-time grpc-keepalive-interval \
     grpc-keepalive-timeout raft-read-timeout raft-write-timeout socket-reuse-port? socket-reuse-address? \
-    set-member-localaddr? unsafe-no-fsync? bcrypt-cost \
-    self-signed-cert-validity client-cert-file client-key-file cors enable-pprof? metrics \
+    unsafe-no-fsync? bcrypt-cost \
+    self-signed-cert-validity client-cert-file client-key-file enable-pprof? metrics \
     enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
     distributed-tracing-instance-id distributed-tracing-sampling-rate logger log-format log-outputs log-output \
     log-package-levels debug? enable-log-rotation? log-rotation-config-json enable-v2? enable-v2v3 v2-deprecation \
@@ -142,8 +142,9 @@ impl Flags {
     /// # Errors
     /// If it is no whole number.
     pub fn number(&self, name: &str) -> Result<Option<u64>, Failure> {
-        let parse =
-            |text: &str| text.parse().map_err(|_| invalid(name, format!("\"{text}\" is not a whole number")));
+        let parse = |text: &str| {
+            whole_number(text).ok_or_else(|| invalid(name, format!("\"{text}\" is not a whole number")))
+        };
         Ok(self.get(name).map(parse).transpose()?.filter(|number| *number > 0))
     }
 
@@ -160,8 +161,20 @@ impl Flags {
     }
 }
 
+/// Also takes the spellings of YAML 1.1: `1_000`, `0x3e8`, and `1e+03`, which Helm prints for large numbers.
+pub fn whole_number(text: &str) -> Option<u64> {
+    let text = text.replace('_', "").to_ascii_lowercase();
+    for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
+        if let Some(digits) = text.strip_prefix(prefix) {
+            return u64::from_str_radix(digits, radix).ok();
+        }
+    }
+    let is_whole = |number: &f64| number.fract() == 0.0 && (0.0..u64::MAX as f64).contains(number);
+    text.parse().ok().or_else(|| text.parse().ok().filter(is_whole).map(|number| number as u64))
+}
+
 /// The spellings of Go, and those of YAML 1.1.
-fn parse_switch(text: &str) -> Option<bool> {
+pub fn parse_switch(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "t" | "1" | "yes" | "on" => Some(true),
         "false" | "f" | "0" | "no" | "off" => Some(false),
@@ -171,4 +184,22 @@ fn parse_switch(text: &str) -> Option<bool> {
 
 pub fn invalid(name: &str, reason: impl std::fmt::Display) -> Failure {
     Failure::usage(format!("flag --{name}: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::whole_number;
+
+    #[test]
+    fn a_whole_number_has_many_spellings() {
+        for text in
+            ["2147483648", "+2147483648", "2_147_483_648", "2.147483648e+09", "2147483648.0", "0x8000_0000"]
+        {
+            assert_eq!(whole_number(text), Some(1 << 31), "{text}");
+        }
+        assert_eq!(whole_number("18446744073709551615"), Some(u64::MAX));
+        for text in ["", "_", "1.5", "-1", "1e20", "inf", "nan", "2GB", "0x"] {
+            assert_eq!(whole_number(text), None, "{text}");
+        }
+    }
 }

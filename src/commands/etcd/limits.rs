@@ -1,13 +1,9 @@
-//! Turns etcd's flags into the limits of requests and sessions.
+//! Turns etcd's flags into the limits of requests.
 
-use std::time::Duration;
-
-use vaultdb_actors::SessionTtl;
 use vaultdb_etcd::FlagLimits;
 use vaultdb_kv::limits::{TXN_LIST_MAX, TXN_LIST_MAX_MAX};
-use vaultdb_kv::units::parse_duration;
 
-use super::flags::{invalid, Flags};
+use super::flags::Flags;
 use crate::failure::Failure;
 
 pub fn flag_limits(flags: &Flags) -> Result<FlagLimits, Failure> {
@@ -27,27 +23,6 @@ pub fn txn_list_max(flags: &Flags) -> Result<usize, Failure> {
         log::warn!("flag --max-txn-ops is {wanted}, but the limit is {TXN_LIST_MAX_MAX}");
     }
     Ok(wanted.min(TXN_LIST_MAX_MAX))
-}
-
-pub fn session_ttl(flags: &Flags) -> Result<SessionTtl, Failure> {
-    let options = flags.list("auth-token");
-    match options.first().map_or("simple", String::as_str) {
-        "simple" => {
-            let ttl = flags.number("auth-token-ttl")?.map(Duration::from_secs);
-            Ok(SessionTtl::AfterLastUse(ttl.unwrap_or(SessionTtl::DEFAULT)))
-        }
-        "jwt" => {
-            log::warn!(
-                "flag --auth-token: only its ttl counts, because tokens are signed with a key of the cluster"
-            );
-            let ttl =
-                options.iter().find_map(|option| option.strip_prefix("ttl=")).map(parse_duration).transpose();
-            Ok(SessionTtl::AfterSignIn(
-                ttl.map_err(|reason| invalid("auth-token", reason))?.unwrap_or(SessionTtl::DEFAULT),
-            ))
-        }
-        other => Err(invalid("auth-token", format!("\"{other}\" is not simple or jwt"))),
-    }
 }
 
 fn count(flags: &Flags, name: &str) -> Result<Option<usize>, Failure> {

@@ -40,7 +40,7 @@ pub fn place_node(config: &mut Config, flags: &Flags, content: &Content) -> Resu
 }
 
 /// Without the flag, a node with data keeps the address that those have.
-fn advertised(flags: &Flags, known_address: Option<&str>) -> Result<Vec<String>, Failure> {
+pub fn advertised(flags: &Flags, known_address: Option<&str>) -> Result<Vec<String>, Failure> {
     let has_tls = flags.urls("listen-peer-urls", PEER_URL)?.iter().any(|(_, url)| url.is_https);
     let scheme = if has_tls { "https" } else { "http" };
     let default = known_address.map_or(PEER_URL.to_owned(), |address| format!("{scheme}://{address}"));
@@ -100,7 +100,8 @@ fn of_etcd(flags: &Flags, data: &DataDirectory, membership: Membership) -> Resul
         origin: ForeignOrigin { cluster_id: data.cluster_id, restored },
         member_id: data.member_id,
         position: data.database.consistent_index,
-        revision: data.database.revision,
+        revision: data.stored_revision,
+        log_end: data.log_end,
         members: members.iter().map(describe).collect::<Result<_, Failure>>()?,
     };
     Ok(Place { peer_urls: own.peer_urls.clone(), foreign: Some(foreign) })

@@ -8,9 +8,10 @@ use vaultdb_etcd::Port;
 use vaultdb_kv::etcd_member::{EtcdMember, Url, ETCD_MEMBER_BYTES_MAX};
 use vaultdb_tls::CipherSuites;
 
+use super::access::{token_rules, unmet_flags};
 use super::certificates::{cipher_suites, client_rules, peer_certificate, secure_port, warn_of_plain_peers};
 use super::flags::{invalid, Flags};
-use super::limits::{flag_limits, session_ttl, txn_list_max};
+use super::limits::{flag_limits, txn_list_max};
 use super::membership::{Place, PEER_URL};
 use super::settings::{member_name, quota_bytes, CLIENT_URL};
 use crate::etcd_layout::Layout;
@@ -23,15 +24,7 @@ pub fn etcd_setup(
     layout: Layout,
     Place { peer_urls, foreign }: Place,
 ) -> Result<EtcdSetup, Failure> {
-    let client_urls =
-        flags.urls("advertise-client-urls", CLIENT_URL)?.into_iter().map(|(text, _)| text).collect();
-    let member = EtcdMember { name: member_name(flags).to_owned(), peer_urls, client_urls };
-    if member.bytes() > ETCD_MEMBER_BYTES_MAX {
-        return Err(invalid(
-            "name",
-            format!("with the URLs, it has more than {ETCD_MEMBER_BYTES_MAX} bytes"),
-        ));
-    }
+    let member = describe_member(flags, peer_urls)?;
     let listening = flags.urls("listen-peer-urls", PEER_URL)?;
     let has_tls = member.peer_urls[0].starts_with("https:");
     if listening.iter().any(|(_, url)| url.is_https != has_tls) {
@@ -55,6 +48,7 @@ pub fn etcd_setup(
             peer_addresses.push(address);
         }
     }
+    let mut unmet_flags = unmet_flags(flags);
     Ok(EtcdSetup {
         member,
         peer_addresses,
@@ -66,13 +60,27 @@ pub fn etcd_setup(
         client_certificates: client_rules(flags)?,
         limits: flag_limits(flags)?,
         txn_list_max: txn_list_max(flags)?,
-        session_ttl: session_ttl(flags)?,
+        tokens: token_rules(flags, &mut unmet_flags)?,
+        unmet_flags,
         quota_bytes: quota_bytes(flags)?,
         layout,
         foreign,
         forces_new_cluster: flags.has("force-new-cluster"),
         locked_database: Default::default(),
     })
+}
+
+fn describe_member(flags: &Flags, peer_urls: Vec<String>) -> Result<EtcdMember, Failure> {
+    let client_urls =
+        flags.urls("advertise-client-urls", CLIENT_URL)?.into_iter().map(|(text, _)| text).collect();
+    let member = EtcdMember { name: member_name(flags).to_owned(), peer_urls, client_urls };
+    if member.bytes() > ETCD_MEMBER_BYTES_MAX {
+        return Err(invalid(
+            "name",
+            format!("with the URLs, it has more than {ETCD_MEMBER_BYTES_MAX} bytes"),
+        ));
+    }
+    Ok(member)
 }
 
 /// An address that is listed several times has one port.

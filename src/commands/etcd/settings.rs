@@ -9,7 +9,7 @@ use vaultdb_kv::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::NodeMode;
 
-use super::flags::{invalid, Flags};
+use super::flags::{invalid, whole_number, Flags};
 use crate::failure::Failure;
 
 pub const CLIENT_URL: &str = "http://localhost:2379";
@@ -17,7 +17,7 @@ pub const CLIENT_URL: &str = "http://localhost:2379";
 const DEFAULTS: &str =
     "id = 'etcd'\nhistory_retention = '366d'\nexit_code_when_removed = 0\nmetrics_public = true";
 /// The beginnings of the variables about names, ports, trust and joining. Only etcd's flags decide these.
-const DECIDED_BY_FLAGS: [&str; 16] = [
+const DECIDED_BY_FLAGS: [&str; 17] = [
     "ID",
     "DATA_DIR",
     "CONFIG",
@@ -34,6 +34,7 @@ const DECIDED_BY_FLAGS: [&str; 16] = [
     "CLUSTER_SECRET",
     "TLS_",
     "CLIENT_CERT",
+    "JWT_",
 ];
 /// The limits of `history_retention` and `history_revisions_min`.
 const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
@@ -101,10 +102,7 @@ fn history(flags: &Flags, notices: &mut Vec<String>) -> Result<Translated, Failu
     const SHOWN: &str = "flag --auto-compaction-retention";
     let text = flags.get("auto-compaction-retention").unwrap_or("0");
     let retention = |of_number: fn(u64) -> Duration| {
-        text.parse()
-            .map(of_number)
-            .or_else(|_| parse_duration(text))
-            .map_err(|reason| invalid("auto-compaction-retention", reason))
+        duration(text, of_number).map_err(|reason| invalid("auto-compaction-retention", reason))
     };
     let mut keep_longest = || {
         notices.push(format!("{SHOWN} is {text}, but the limit is 366 days"));
@@ -142,7 +140,12 @@ fn history(flags: &Flags, notices: &mut Vec<String>) -> Result<Translated, Failu
 /// # Errors
 /// If it is no number. A negative one means no quota.
 pub fn quota_bytes(flags: &Flags) -> Result<Option<u64>, Failure> {
-    match flags.get("quota-backend-bytes").and_then(|text| text.strip_prefix('-')).is_some_and(is_number) {
+    match flags
+        .get("quota-backend-bytes")
+        .and_then(|text| text.strip_prefix('-'))
+        .and_then(whole_number)
+        .is_some()
+    {
         true => Ok(None),
         false => flags.number("quota-backend-bytes"),
     }
@@ -152,17 +155,17 @@ fn others(flags: &Flags, notices: &mut Vec<String>) -> Result<Translated, Failur
     let request_bytes = flags.number("max-request-bytes")?;
     if let Some(bytes) = request_bytes.filter(|bytes| *bytes > BATCH_BYTES_MAX as u64) {
         notices.push(format!(
-"flag --max-request-bytes is {bytes}, but the limits are {VALUE_BYTES_MAX_MAX} bytes for one value, and \
+            "flag --max-request-bytes is {bytes}, but the limits are {VALUE_BYTES_MAX_MAX} bytes for one value, and \
              {BATCH_BYTES_MAX} for several in one transaction"
-));
+        ));
     }
     // A request is always larger than its value.
     let value_bytes = request_bytes.map(|bytes| (bytes - 1).min(VALUE_BYTES_MAX_MAX as u64).to_string());
     // The YAML file has it in nanoseconds.
     let progress =
         flags.get("watch-progress-notify-interval").filter(|text| !matches!(*text, "0" | "0s")).map(|text| {
-            text.parse::<u64>()
-                .map_or_else(|_| text.to_owned(), |nanoseconds| format!("{}ms", nanoseconds / 1_000_000))
+            whole_number(text)
+                .map_or_else(|| text.to_owned(), |nanoseconds| format!("{}ms", nanoseconds / 1_000_000))
         });
     let log =
         flags.get("log-level").map(|level| if matches!(level, "panic" | "fatal") { "error" } else { level });
@@ -180,13 +183,17 @@ fn slow_request_ms(flags: &Flags, notices: &mut Vec<String>) -> Option<String> {
     let durations =
         ["warning-apply-duration", "warning-unary-request-duration"].into_iter().filter_map(|name| {
             let text = flags.get(name)?;
-            let duration = text.parse().map(Duration::from_nanos).or_else(|_| parse_duration(text));
+            let duration = duration(text, Duration::from_nanos);
             duration.inspect_err(|reason| notices.push(format!("flag --{name} is ignored: {reason}"))).ok()
         });
     let shortest = durations.filter(|duration| !duration.is_zero()).min()?;
     Some(shortest.clamp(Duration::from_millis(1), Duration::from_secs(3_600)).as_millis().to_string())
 }
 
-fn is_number(text: &str) -> bool {
-    text.parse::<u64>().is_ok()
+/// `of_number` gives a plain number its unit.
+fn duration(text: &str, of_number: fn(u64) -> Duration) -> Result<Duration, String> {
+    match whole_number(text) {
+        Some(number) => Ok(of_number(number)),
+        None => parse_duration(text).map_err(|reason| reason.to_string()),
+    }
 }

@@ -22,14 +22,17 @@ pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Fla
         }
         given = from_file(path)?;
     }
+    let mut refusals = Vec::new();
     for (flag, value, place) in given {
         match flag {
-            Some(flag) => flags.set(flag, &value, &place)?,
+            Some(flag) => {
+                refusals.extend(flags.set(flag, &value, &place).err().map(|error| error.to_string()))
+            }
             // The scripts of images have variables of their own, and etcd ignores unknown keys in its file.
             None => flags.notices.push(format!("{place} is not a flag of etcd, and is ignored")),
         }
     }
-    Ok(flags)
+    refusals.is_empty().then_some(flags).ok_or_else(|| Failure::usage(refusals.join("; ")))
 }
 
 fn from_environment(env: &[(OsString, OsString)]) -> Vec<Given> {
@@ -49,7 +52,7 @@ fn from_arguments(args: &[OsString]) -> Result<Vec<Given>, Failure> {
     let (mut args, mut given) = (args.iter().map(text), Vec::new());
     while let Some(arg) = args.next().transpose()? {
         let Some(word) = arg.strip_prefix("--").or(arg.strip_prefix('-')) else {
-            return Err(Failure::usage(format!("unexpected argument \"{arg}\": etcd takes only flags")));
+            return Err(unexpected(&arg));
         };
         let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
         let flag =
@@ -62,6 +65,16 @@ fn from_arguments(args: &[OsString]) -> Result<Vec<Given>, Failure> {
         given.push((Some(flag), value, format!("flag --{name}")));
     }
     Ok(given)
+}
+
+fn unexpected(argument: &str) -> Failure {
+    Failure::usage(match argument {
+        "grpc-proxy" | "gateway" => format!(
+            "VaultDB has no {argument}, because every node serves all requests: give clients the addresses of all nodes, or \
+             use a TCP load balancer such as HAProxy"
+        ),
+        _ => format!("unexpected argument \"{argument}\": etcd takes only flags"),
+    })
 }
 
 fn from_file(path: &str) -> Result<Vec<Given>, Failure> {

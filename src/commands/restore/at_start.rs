@@ -8,11 +8,14 @@ use std::sync::Arc;
 use jiff::Zoned;
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::Restorer;
+use vaultdb_etcd_data::DataDirectory;
 use vaultdb_kv::moment::parse_typed;
 use vaultdb_kv::{ClusterSecrets, NodeMode};
 
-use super::command::{RestoreReport, StateArgs};
+use super::command::{convert_etcd, RestoreReport, StateArgs};
 use super::credentials::CredentialArgs;
+use crate::commands::backup::failed_at;
+use crate::etcd_layout::Layout;
 use crate::failure::Failure;
 
 /// Follows errors that may name a flag of `vaultdb restore`.
@@ -24,7 +27,6 @@ const VARIABLES: &str =
 struct RestoreAtStart {
     place: PathBuf,
     config: Config,
-    bump_revision: Option<u64>,
     /// `90m` counts from here, however long the node waits for the others.
     started: Zoned,
 }
@@ -32,19 +34,28 @@ struct RestoreAtStart {
 /// `None` without `restore_from`.
 pub fn restorer(config: &Config) -> Option<Arc<dyn Restorer>> {
     let place = config.restore_from.clone()?;
-    Some(Arc::new(RestoreAtStart {
-        place,
-        config: config.clone(),
-        bump_revision: None,
-        started: Zoned::now(),
-    }))
+    Some(Arc::new(RestoreAtStart { place, config: config.clone(), started: Zoned::now() }))
 }
 
-/// Restores the database of the etcd whose place the node takes, whatever the settings `restore_*` say. Clients keep their revisions,
-/// because etcd has stopped and can use no further one.
-pub fn takeover(config: &Config, place: PathBuf) -> Arc<dyn Restorer> {
-    let config = Config { restore_to: None, restore_identity: None, restore_cluster: None, ..config.clone() };
-    Arc::new(RestoreAtStart { place, config, bump_revision: Some(0), started: Zoned::now() })
+/// Converts the data of the etcd whose place the node takes, whatever the settings `restore_*` say.
+pub fn takeover(config: &Config, layout: &Layout) -> Arc<dyn Restorer> {
+    Arc::new(Takeover { config: config.clone(), layout: layout.clone() })
+}
+
+#[derive(Debug)]
+struct Takeover {
+    config: Config,
+    layout: Layout,
+}
+
+impl Restorer for Takeover {
+    fn restore(&self, dir: &Path, _secrets: Option<&ClusterSecrets>) -> Result<(), String> {
+        let Layout { dir: etcd_dir, wal_dir, .. } = &self.layout;
+        let config = Config { data_dir: dir.into(), ..self.config.clone() };
+        let data = DataDirectory::open_with(etcd_dir, wal_dir.as_deref()).map_err(failed_at(etcd_dir));
+        let report = data.and_then(|data| convert_etcd(&config, &self.layout.database(), &data.database));
+        report.map(log_report).map_err(|failure| format!("cannot restore: {failure}"))
+    }
 }
 
 impl RestoreAtStart {
@@ -59,7 +70,7 @@ impl RestoreAtStart {
             credentials: CredentialArgs::default(),
         };
         let started_ms = self.started.timestamp().as_millisecond().cast_unsigned();
-        state.check(started_ms)?.write(&config, self.bump_revision, secrets)
+        state.check(started_ms)?.write(&config, None, secrets)
     }
 }
 
@@ -73,10 +84,13 @@ impl Restorer for RestoreAtStart {
             };
             format!("cannot restore: {failure}{hint}")
         })?;
-        // The node logs the id of its cluster once that is final.
-        let RestoreReport { restored, facts, warnings } = report;
-        log::info!("restored from {}, revisions continue from: {}", facts.join(", "), restored.revision);
-        warnings.iter().for_each(|warning| log::warn!("warning: {warning}"));
+        log_report(report);
         Ok(())
     }
+}
+
+/// The node logs the id of its cluster later, once that is final.
+fn log_report(RestoreReport { restored, facts, warnings }: RestoreReport) {
+    log::info!("restored from {}, revisions continue from: {}", facts.join(", "), restored.revision);
+    warnings.iter().for_each(|warning| log::warn!("warning: {warning}"));
 }

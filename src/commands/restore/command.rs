@@ -157,15 +157,7 @@ impl WantedState {
         let are_newest =
             matches!(place, Place::Archive(_)) && (target == Target::Newest || args.newest_credentials);
         let choice = CredentialChoice { args, secrets, mode: config.mode, are_newest };
-        let shares = Memory::of(config)?.shares;
-        let plan = Arc::new(RestorePlan {
-            name: config.id.clone(),
-            addr: member_addr(config),
-            bump_revision,
-            store: store_options(&shares),
-            log: log_options(config, &shares),
-            data_dir: config.data_dir.clone(),
-        });
+        let plan = plan(config, bump_revision)?;
         match place {
             Place::File(file) => from_file(&plan, &file, choice),
             Place::Archive(location) => block_on(async {
@@ -178,6 +170,30 @@ impl WantedState {
             }),
         }
     }
+}
+
+/// Fills the empty data directory of a node in etcd mode. Clients keep their revisions, because etcd has stopped and can use no
+/// further one. Errors call the database `name`.
+pub fn convert_etcd(config: &Config, name: &Path, database: &Database) -> Result<RestoreReport, Failure> {
+    let choice = CredentialChoice {
+        args: CredentialArgs::default(),
+        secrets: None,
+        mode: config.mode,
+        are_newest: true,
+    };
+    from_etcd(&plan(config, Some(0))?, name, database, choice)
+}
+
+fn plan(config: &Config, bump_revision: Option<u64>) -> Result<Arc<RestorePlan>, Failure> {
+    let shares = Memory::of(config)?.shares;
+    Ok(Arc::new(RestorePlan {
+        name: config.id.clone(),
+        addr: member_addr(config),
+        bump_revision,
+        store: store_options(&shares),
+        log: log_options(config, &shares),
+        data_dir: config.data_dir.clone(),
+    }))
 }
 
 /// Starts the writer. The function waits for it, so the sender must be dropped before.

@@ -5,4 +5,4 @@ mod command;
 mod credentials;
 
 pub use at_start::{restorer, takeover};
-pub use command::RestoreArgs;
+pub use command::{convert_etcd, RestoreArgs};

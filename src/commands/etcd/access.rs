@@ -1,0 +1,122 @@
+//! etcd's flags for tokens, and the other flags and feature gates that decide who gets in or whether peers connect.
+//!
+//! Invariant: such a flag is obeyed, or listed as *unmet*. An unmet flag stops a takeover, but no member that runs already.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use vaultdb_actors::SessionTtl;
+use vaultdb_edge::{EtcdKey, JwtVerifier};
+use vaultdb_kv::units::parse_duration;
+use vaultdb_tls::CipherSuites;
+
+use super::flags::{invalid, parse_switch, Flags};
+use crate::etcd_mode::TokenRules;
+use crate::failure::Failure;
+
+const LOCAL_ADDRESS_GATE: &str = "SetMemberLocalAddr";
+/// This gate is the default of all gates in the stage alpha, which include [`LOCAL_ADDRESS_GATE`].
+const ALPHA_GATES: &str = "AllAlpha";
+/// These gates tune what a node does not have, or ask for what it does anyway.
+const IGNORED_GATES: [&str; 9] = [
+    "AllBeta",
+    "CompactHashCheck",
+    "FastLeaseKeepAlive",
+    "InitialCorruptCheck",
+    "LeaseCheckpoint",
+    "LeaseCheckpointPersist",
+    "PriorityRequest",
+    "StopGRPCServiceOnDefrag",
+    "TxnModeWriteWithSharedBuffer",
+];
+
+/// Adds the flag to `unmet` if its JWTs cannot be verified.
+pub fn token_rules(flags: &Flags, unmet: &mut Vec<Failure>) -> Result<TokenRules, Failure> {
+    let options = flags.list("auth-token");
+    let option = |name: &str| {
+        let value = options.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('='));
+        value.filter(|value| !value.is_empty())
+    };
+    match options.first().map_or("simple", String::as_str) {
+        "simple" => {
+            let ttl = flags.number("auth-token-ttl")?.map_or(SessionTtl::DEFAULT, Duration::from_secs);
+            Ok(TokenRules { session_ttl: SessionTtl::AfterLastUse(ttl), jwt: None, refuses_passwords: false })
+        }
+        "jwt" => {
+            let ttl = option("ttl").map_or(Ok(SessionTtl::DEFAULT), parse_duration);
+            let session_ttl = SessionTtl::AfterSignIn(ttl.map_err(|reason| invalid("auth-token", reason))?);
+            let key = EtcdKey {
+                method: option("sign-method").unwrap_or_default(),
+                public: option("pub-key").map(Path::new),
+                private: option("priv-key").map(Path::new),
+            };
+            let jwt = JwtVerifier::of_etcd(key);
+            if let Err(reason) = &jwt {
+                let advice = "use another key, or `simple` if all clients have passwords or certificates";
+                unmet.push(invalid("auth-token", format!("no JWT would be accepted: {reason}; {advice}")));
+            }
+            let refuses_passwords = key.public.is_some() && key.private.is_none();
+            Ok(TokenRules { session_ttl, jwt: jwt.ok(), refuses_passwords })
+        }
+        other => Err(invalid("auth-token", format!("\"{other}\" is not simple or jwt"))),
+    }
+}
+
+/// The address from which to call peers. As in etcd, it is the first advertised IP address that other machines can reach.
+pub fn source_ip(flags: &Flags) -> Option<IpAddr> {
+    let by_gate = gate(flags, LOCAL_ADDRESS_GATE).or_else(|| gate(flags, ALPHA_GATES));
+    if !by_gate.unwrap_or(flags.has("set-member-localaddr")) {
+        return None;
+    }
+    let urls = flags.urls("initial-advertise-peer-urls", "").ok()?;
+    let addresses = urls.into_iter().filter_map(|(_, url)| url.address.parse::<SocketAddr>().ok());
+    addresses.map(|address| address.ip()).find(|ip| !ip.is_loopback() && !ip.is_unspecified())
+}
+
+/// Lists the unmet flags other than `--auth-token`, and logs the gates that have no effect.
+pub fn unmet_flags(flags: &Flags) -> Vec<Failure> {
+    let mut unmet = Vec::new();
+    for item in flags.list("feature-gates") {
+        match parse_gate(&item) {
+            Some((LOCAL_ADDRESS_GATE | ALPHA_GATES, _)) => {}
+            Some((name, _)) if IGNORED_GATES.contains(&name) => {
+                log::warn!("flag --feature-gates: {name} has no effect in VaultDB, and is ignored");
+            }
+            _ => unmet.push(invalid(
+                "feature-gates",
+                format!("\"{item}\" is unknown: remove it if you can do without it"),
+            )),
+        }
+    }
+    // `*` is etcd's default, so it does not show that a browser needs access.
+    if flags.list("cors").iter().any(|origin| origin != "*") {
+        unmet.push(invalid(
+            "cors",
+            "pages of other origins cannot call VaultDB: remove the flag if none needs to",
+        ));
+    }
+    let names = flags.list("cipher-suites");
+    let has_suite = names.iter().any(|name| CipherSuites::default().has(name));
+    if !names.is_empty() && !has_suite {
+        let reason =
+            "none is supported, so no client with TLS 1.2 could connect: add one with ECDHE and AES-GCM";
+        unmet.push(invalid("cipher-suites", reason));
+    }
+    unmet
+}
+
+/// The last value of a gate counts.
+fn gate(flags: &Flags, wanted: &str) -> Option<bool> {
+    let items = flags.list("feature-gates");
+    items
+        .iter()
+        .rev()
+        .filter_map(|item| parse_gate(item))
+        .find_map(|(name, is_on)| (name == wanted).then_some(is_on))
+}
+
+fn parse_gate(item: &str) -> Option<(&str, bool)> {
+    let (name, value) = item.split_once('=')?;
+    Some((name.trim(), parse_switch(value.trim())?))
+}

@@ -1,0 +1,48 @@
+//! The private directory in which a rehearsal converts the data. Invariant: only SIGKILL leaves a copy of the data behind.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+/// Unlike /tmp, this directory is seldom in memory, which etcd may need.
+const DEFAULT_PARENT: &str = "/var/tmp";
+/// After a signal, the conversion may still create files while the directory is removed.
+const REMOVAL_ATTEMPTS_MAX: usize = 100;
+
+pub struct Scratch {
+    pub path: PathBuf,
+}
+
+impl Scratch {
+    pub fn create(parent: Option<&Path>) -> io::Result<Self> {
+        let parent = match parent {
+            Some(parent) => parent.to_owned(),
+            None if env::var_os("TMPDIR").is_none() && Path::new(DEFAULT_PARENT).is_dir() => {
+                DEFAULT_PARENT.into()
+            }
+            None => env::temp_dir(),
+        };
+        Ok(Self { path: tempfile::Builder::new().prefix("vaultdb-dry-run.").tempdir_in(parent)?.keep() })
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        for _ in 0..REMOVAL_ATTEMPTS_MAX {
+            if fs::remove_dir_all(&self.path).is_ok() {
+                return;
+            }
+        }
+        log::warn!("cannot remove {}, which may have a copy of the data", self.path.display());
+    }
+}
+
+/// Adds up the sizes of all files below `dir`.
+pub fn used_bytes(dir: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        bytes += if metadata.is_dir() { used_bytes(&entry.path())? } else { metadata.len() };
+    }
+    Ok(bytes)
+}

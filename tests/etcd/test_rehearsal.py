@@ -1,0 +1,207 @@
+"""`vaultdb etcd --dry-run` reports each refusal of a takeover while etcd runs, and a go is followed by none."""
+
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+
+import certified
+import pytest
+
+import servers
+from launcher import CLIENT, ETCD, HTTP, PEER, b64, host
+
+ALL = [0, 1, 2]
+REFUSED = "Would be refused"
+UNCHECKED = "Not checked"
+# A member that runs already only warns of these.
+UNMET_FLAGS = {
+    "--auth-token=jwt,sign-method=ES512,priv-key=key": 'the sign-method "ES512" is not supported',
+    "--auth-token=jwt,sign-method=RS256,priv-key=missing": "missing: No such file",
+    "--feature-gates=InitialCorruptCheck=true,Future=true": '"Future=true" is unknown',
+    "--cors=https://pages.example": "pages of other origins",
+    "--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA": "none is supported",
+}
+
+
+def section(done, title):
+    return done.stdout.partition(f"{title}:\n")[2].partition("\n\n")[0]
+
+
+def assert_go(done):
+    assert done.returncode == 0, done.stdout
+
+
+def assert_no_go(done, title, reason):
+    assert done.returncode == 1 and reason in section(done, title), done.stdout
+
+
+def names(site):
+    return sorted((site.home / "m0").rglob("*"))
+
+
+@pytest.fixture
+def one(site):
+    site.start_all([0], site.cluster(0), "--max-request-bytes=20000000", binary=ETCD)
+    return site
+
+
+def test_a_go_on_each_member_is_followed_by_a_takeover(site):
+    site.use_tls()
+    site.start_all(ALL, site.cluster(*ALL), binary=ETCD)
+    site.ctl(0, "put k 1")
+    before = names(site)
+    done = site.rehearse(0, "--snapshot-count=5")
+    assert_go(done)
+    assert section(done, "Checked").count("runs etcd 3.") == 3 and "keys: 1" in section(done, "Checked")
+    assert "--snapshot-count has no effect" in section(done, "Would behave differently")
+    assert "converting" in done.stderr and names(site) == before
+
+    site.enable_auth()
+    assert_no_go(site.rehearse(1), UNCHECKED, "data, users")
+    assert_no_go(site.rehearse(1, "--etcd-user=ada", ETCDCTL_PASSWORD="horse"), UNCHECKED, "the role root")
+    assert_go(site.rehearse(1, "--etcd-user", "root", ETCDCTL_PASSWORD="secret"))
+    assert_go(site.rehearse(2, "--etcd-ca=ca.pem", "--etcd-cert=root.pem", "--etcd-key=root.key"))
+    site.stop(*ALL)
+    site.start_all(ALL)
+    assert site.ctl(2, "get k") == "k\n1\n"
+    assert_no_go(site.rehearse(0), UNCHECKED, "VaultDB has started")
+
+
+def test_a_file_with_numbers_as_helm_prints_them_is_rehearsed_and_obeyed(site):
+    lines = [flag.removeprefix("--").replace("=", ": ", 1) for flag in [*site.flags(0), site.cluster(0)]]
+    lines += ["quota-backend-bytes: 2.147483648e+09", "max-txn-ops: 1_000", "experimental-watch-progress-notify-interval: 5e+09"]
+    (site.home / "etcd.yml").write_text("\n".join(lines))
+    site.start_all([0], "--config-file=etcd.yml", binary=ETCD)
+    assert_go(site.rehearse(1, "--config-file=etcd.yml"))
+    site.stop(0)
+    site.start_all([0], "--config-file=etcd.yml")
+    assert "etcd_server_quota_backend_bytes 2147483648\n" in site.request(0, "/metrics")[1]
+
+
+def test_flags_are_refused_with_the_words_of_the_real_start(one):
+    refusals = UNMET_FLAGS | {
+        "--auto-tls --discovery-srv=example": "give a certificate and its key; flag --discovery-srv",
+        "--nmae=x": "etcd has no such flag",
+        "--election-timeout=100 --heartbeat-interval=100": "--election-timeout",
+        "--listen-client-urls=unix://socket:1": "--listen-client-urls",
+        f"--listen-peer-urls=https://{host(0)}:{PEER}": "all must have the scheme",
+        f"--listen-metrics-urls=https://{host(0)}:{HTTP} --cert-file=missing.pem --key-file=missing.key": "missing.",
+        "--trusted-ca-file=missing.pem": "--trusted-ca-file",
+    }
+    for flags, reason in refusals.items():
+        assert_no_go(one.rehearse(0, *flags.split()), REFUSED, reason)
+    one.stop(0)
+    before = names(one)
+    for flags, reason in refusals.items():
+        assert reason in one.refusal(0, *flags.split())
+    assert names(one) == before
+
+    one.start_all([0])
+    for flag, reason in UNMET_FLAGS.items():
+        one.stop(0)
+        one.start_all([0], flag)
+        assert reason in one.log(0)
+
+
+def test_settings_and_ports_are_refused_with_the_words_of_the_real_start(one):
+    refusals = [
+        ({"VAULTDB_MEMORY_BYTES_MAX": "1MiB"}, "MiB"), ({"VAULTDB_AUDIT_LOG": "missing/audit.log"}, "missing/audit.log"),
+        ({"VAULTDB_BACKUP_TO": "ftp://backups"}, "unknown scheme"), ({"VAULTDB_HADDR": f"{host(0)}:{HTTP}"}, "cannot listen"),
+        ({"VAULTDB_HADDR": f"{host(0)}:{CLIENT}"}, f":{CLIENT}"),
+    ]
+    with socket.create_server((host(0), HTTP)):
+        for variables, reason in refusals:
+            assert_no_go(one.rehearse(0, **variables), REFUSED, reason)
+        one.stop(0)
+        for variables, reason in refusals:
+            one.spawn(0, [str(one.binary), *one.flags(0)], **variables)
+            assert one.exit_code(0) != 0 and reason in one.log(0)
+
+
+def create(site, path, content="x"):
+    (site.home / path).parent.mkdir(exist_ok=True)
+    (site.home / path).write_text(content)
+
+
+def damage_log(site):
+    with open(next((site.home / "m0/member/wal").glob("*.wal")), "r+b") as log:
+        log.seek(100)
+        log.write(b"damage")
+
+
+SPOILERS = {
+    "alarm CORRUPT": lambda site: site.call(0, "maintenance/alarm", action="ACTIVATE", alarm="CORRUPT", memberID=1),
+    "has 5000 bytes": lambda site: site.call(0, "kv/put", key=b64("k" * 5_000)),
+    "at most 16777216": lambda site: site.call(0, "kv/put", key=b64("k"), value=b64("v" * 17_000_000)),
+    "exceeds the limits of VaultDB": lambda site: site.ctl(0, f"user add {'u' * 200} --no-password"),
+    "an earlier takeover": lambda site: create(site, "m0/member/former-etcd/db"),
+    "does not run in etcd mode": lambda site: create(site, "m0/wal/0000000000000001.seg"),
+    "a record of its log is invalid": damage_log,
+}
+
+
+@pytest.mark.parametrize("reason", SPOILERS)
+def test_data_is_refused_with_the_words_of_the_real_start(one, reason):
+    SPOILERS[reason](one)
+    assert_no_go(one.rehearse(0), REFUSED, reason)
+    one.stop(0)
+    assert reason in one.refusal(0)
+
+
+def test_a_quota_below_the_data_is_reported(one):
+    for number in range(8):
+        one.call(0, "kv/put", key=b64(str(number)), value=b64(random.Random(number).randbytes(2**19).hex()))
+    assert_no_go(one.rehearse(0, f"--quota-backend-bytes={4 << 20}"), REFUSED, "writes would fail")
+
+
+def test_peers_that_would_not_form_a_cluster_are_reported(site):
+    site.use_tls()
+    site.start_all(ALL, site.cluster(*ALL), binary=ETCD)
+    issued = ["-CA", "../ca.pem", "-CAkey", "../ca.key", "-addext=basicConstraints=CA:FALSE", f"-addext=subjectAltName=IP:{host(9)}"]
+    certified.Certificates(site.home / "other", key=certified.P256).create("elsewhere", "/CN=peer", *issued)
+    for name, reason in [("stranger", "its certificate"), ("root", "its certificate"), ("other/elsewhere", "is for another address")]:
+        assert_no_go(site.rehearse(0, f"--peer-cert-file={name}.pem", f"--peer-key-file={name}.key"), REFUSED, reason)
+    assert_no_go(site.rehearse(0, "--peer-cert-allowed-cn=other"), REFUSED, "allowed common names")
+    assert_no_go(site.rehearse(0, "--force-new-cluster"), REFUSED, "would split")
+    assert_no_go(site.rehearse(0, "--data-dir=m1"), UNCHECKED, "not the directory of the member")
+    site.stop(2)
+    assert_no_go(site.rehearse(0), REFUSED, f"{host(2)}:{PEER}: Connection refused")
+
+
+def test_a_check_that_cannot_be_made_is_no_go(one):
+    assert_no_go(one.rehearse(0, "--scratch-dir=missing"), UNCHECKED, "--scratch-dir")
+    assert_no_go(one.rehearse(0, "--data-dir=missing"), UNCHECKED, "no data of etcd")
+    one.stop(0)
+    assert_no_go(one.rehearse(0), UNCHECKED, "connection refused")
+    assert not (one.home / "missing").exists()
+
+
+@pytest.mark.parametrize("mount, title, reason", [
+    ("mount --bind -o ro m0 m0", REFUSED, "Read-only file system"),
+    ("mount -t tmpfs -o size=18m none m0 && cp -r --sparse=always copy/member m0", REFUSED, "disk space in m0/member"),
+    ("mount -t tmpfs none m0/member/snap && cp copy/member/snap/db m0/member/snap", REFUSED, "a file system of its own"),
+    ("mount -t tmpfs -o size=100m none scratch", UNCHECKED, "give another --scratch-dir"),
+])
+def test_an_unfit_disk_is_reported(one, mount, title, reason):
+    unshare = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else [])]
+    if servers.run(*unshare, "true").returncode != 0:
+        with open(os.environ.get("SKIPPED_TESTS", os.devnull), "a") as skipped:
+            print("rehearsals on unfit disks: cannot create a mount namespace", file=skipped)
+        pytest.skip("cannot create a mount namespace")
+    assert_go(one.rehearse(0))
+    shutil.copytree(one.home / "m0", one.home / "copy")
+    command = [one.binary, "--dry-run", "--scratch-dir=scratch", *one.flags(0)]
+    assert_no_go(servers.run(*unshare, "sh", "-c", f'{mount} && exec "$@"', "sh", *command, cwd=one.home), title, reason)
+
+
+def test_an_interrupted_rehearsal_leaves_nothing(one):
+    one.running[0].process.send_signal(signal.SIGSTOP)
+    command = [one.binary, "--dry-run", "--scratch-dir=.", *one.flags(0)]
+    with subprocess.Popen(command, cwd=one.home, stderr=subprocess.PIPE, text=True) as rehearsal:
+        assert "downloading" in rehearsal.stderr.readline() and any(one.home.glob("vaultdb-dry-run.*"))
+        rehearsal.terminate()
+        assert rehearsal.wait(servers.WAIT_SECONDS_MAX) == 128 + signal.SIGTERM
+    assert not any(one.home.glob("vaultdb-dry-run.*"))
