@@ -35,6 +35,7 @@ EVERY_OPTION = {
     "extraVolumes": [{"name": "more", "emptyDir": {}}], "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
     "service": {"type": "NodePort", "annotations": {"team": "storage"}}, "networkPolicy": {"enabled": False}, "ipv6": True,
     "replicas": 5, "existingSecret": "own", "clientCertificates": {"caSecret": "clients", "grantAll": True},
+    "jwt": {"keysConfigMap": "keys", "issuer": "https://issuer.example", "audience": "store", "userClaim": "email"},
     "backup": {"to": "s3://backups/shop", "secret": "s3", "recipients": [RECIPIENT]},
     "cpu": 1, "memory": "1.5Gi", "storage": {"size": "100G", "className": "fast"},
     "spreadOverHosts": "ScheduleAnyway", "nodeSelector": {"disk": "ssd"}, "tolerations": objects.TOLERATE_ALL,
@@ -89,7 +90,7 @@ def test_the_manifest_equals_the_defaults_of_the_chart():
 
 @pytest.mark.parametrize("value, named", [
     ("replicas=4", "replicas"), ("replica=5", "replica"), ("memory=255Mi", "memory"),
-    ("serviceMonitor.enabled=true", "secret"), ("clientCertificates.grantAll=true", "caSecret"),
+    ("serviceMonitor.enabled=true", "secret"), ("clientCertificates.grantAll=true", "caSecret"), ("jwt.keysConfigMap=keys", "issuer"),
     ("backup.to=s3://backups", "backup.secret"), ("backup.to=/data/archive,backup.secret=s3", "backup/to"),
     ("backup.secret=s3", "backup.secret"), ("backup.to=s3://backups,backup.secret=s3,backup.recipients={key}", "backup/recipients"),
     ("memory=0.25G", "memory"), ("restore.to=5", "restore"), (r"podLabels.app\.kubernetes\.io/name=a", "app.kubernetes.io/name"),
@@ -207,6 +208,7 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
     (tmp_path / "cluster-secret").write_text(base64.b64encode(os.urandom(32)).decode())
     local = {
         "$(POD).$(DOMAIN)": "localhost", "$(POD)": "vaultdb-0", "$(DOMAIN)": "localhost", "$(NAMESPACE)": "options",
+        "/etc/vaultdb-jwt/keys": certificates.file("server.pem"),
         "/etc/vaultdb-clients/ca.crt": certificates.file("ca.pem"), "/etc/vaultdb": str(tmp_path), "/data": str(tmp_path),
     }
     variables = {each["name"]: pages.replace(each["value"], local) for each in container["env"] if each["name"].startswith("VAULTDB_")}

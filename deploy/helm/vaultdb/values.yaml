@@ -34,6 +34,16 @@ clientCertificates:
   # Whether each of these certificates may use all keys, as in an etcd without users.
   grantAll: false
 
+# Lets pods sign in with the tokens of their service accounts, or with other JWTs (docs/operate/kubernetes.md).
+jwt:
+  # The name of a ConfigMap with the key `keys`: the issuer's public keys, as JWKS or PEM. A change needs no restart. Empty: off.
+  keysConfigMap: ""
+  # `kubectl get --raw /.well-known/openid-configuration` shows it.
+  issuer: ""
+  audience: vaultdb
+  # The claim that names the user.
+  userClaim: sub
+
 # The continuous backup (docs/operate/backup.md). `settings` takes backup_interval and backup_retention.
 backup:
   # s3://bucket/prefix. Empty: off.

@@ -4,6 +4,7 @@
 {{- $name := include "vaultdb.name" . }}
 {{- $any := ternary "[::]" "0.0.0.0" (.Values.ipv6 | default false) }}
 {{- $restore := .Values.restore | default dict }}
+{{- $jwt := .Values.jwt | default dict }}
 {{- $peers := list }}
 {{- range until (int .Values.replicas) }}
 {{- $peers = append $peers (printf "%s-%d.$(DOMAIN):11000" $name .) }}
@@ -131,6 +132,12 @@ spec:
             {{- if .Values.clientCertificates.grantAll }}
             - --client-cert-grants=all
             {{- end }}
+            {{- if $jwt.keysConfigMap }}
+            - --jwt-keys=/etc/vaultdb-jwt/keys
+            - {{ printf "--jwt-issuer=%s" $jwt.issuer | quote }}
+            - {{ printf "--jwt-audience=%s" ($jwt.audience | default "vaultdb") | quote }}
+            - {{ printf "--jwt-user-claim=%s" ($jwt.userClaim | default "sub") | quote }}
+            {{- end }}
             {{- with .Values.backup.to }}
             - {{ printf "--backup-to=%s" . | quote }}
             {{- end }}
@@ -221,6 +228,9 @@ spec:
             {{- if $restore.identitySecret }}
             - {name: restore, mountPath: /etc/vaultdb-restore, readOnly: true}
             {{- end }}
+            {{- if $jwt.keysConfigMap }}
+            - {name: jwt-keys, mountPath: /etc/vaultdb-jwt, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -238,6 +248,10 @@ spec:
         {{- with $restore.identitySecret }}
         - name: restore
           secret: {secretName: {{ quote . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with $jwt.keysConfigMap }}
+        - name: jwt-keys
+          configMap: {name: {{ quote . }}, items: [{key: keys, path: keys}]}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
