@@ -9,6 +9,7 @@ import subprocess
 
 import certified
 import pytest
+from skips import report_skip
 
 import servers
 from launcher import CLIENT, ETCD, HTTP, PEER, b64, host
@@ -21,6 +22,7 @@ UNMET_FLAGS = {
     "--auth-token=jwt,sign-method=ES512,priv-key=key": 'the sign-method "ES512" is not supported',
     "--auth-token=jwt,sign-method=RS256,priv-key=missing": "missing: No such file",
     "--feature-gates=InitialCorruptCheck=true,Future=true": '"Future=true" is unknown',
+    "--enable-v2": "no v2 API",
     "--cors=https://pages.example": "pages of other origins",
     "--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA": "none is supported",
 }
@@ -79,6 +81,41 @@ def test_a_file_with_numbers_as_helm_prints_them_is_rehearsed_and_obeyed(site):
     site.stop(0)
     site.start_all([0], "--config-file=etcd.yml")
     assert "etcd_server_quota_backend_bytes 2147483648\n" in site.request(0, "/metrics")[1]
+
+
+def test_the_keys_of_a_file_count_where_and_as_etcd_reads_them(site):
+    site.use_tls()
+    config = f"""
+        data-dir: m0
+        listen-client-urls: {site.url(0)}
+        advertise-client-urls: {site.url(0)}
+        listen-peer-urls: http://{host(0)}:{PEER}
+        Client-Transport-Security: {{cert-file: peer.pem, key-file: peer.key, trusted-CA-file: ca.pem, client-cert-auth: y}}
+        trusted-ca-file:
+        client-cert-auth: false
+        """
+    (site.home / "etcd.yml").write_text(config)
+    (site.home / "misplaced.yml").write_text(config + "client-cert-allowed-hostname: other")
+    for binary in (ETCD, ""):
+        site.start_all([0], "--config-file=etcd.yml", binary=binary)
+        assert [site.request(0, "/version", tls=site.tls(name))[0] for name in ("root", "")] == [200, 0]
+        assert_no_go(site.rehearse(0, "--config-file=misplaced.yml"), REFUSED, "etcd ignores this key there")
+        site.stop(0)
+
+
+def test_limits_of_tls_that_would_lock_clients_out_are_reported(site):
+    site.use_tls()
+    site.start_all([0], site.cluster(0), binary=ETCD)
+    servers.output("openssl", "req", "-x509", "-newkey", "rsa:1024", "-nodes", "-subj", "/CN=old", "-out", "old.pem", cwd=site.home)
+    (site.home / "large.crl").write_bytes(bytes(5 << 20))
+    for flags, reason in {
+        "--trusted-ca-file=old.pem": "less than 2048 bits",
+        "--client-crl-file=large.crl": "no client could connect",
+        "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA": "none is supported with this key",
+        "--trusted-ca-file=stranger.pem --etcd-ca=ca.pem --etcd-cert=root.pem --etcd-key=root.key": "the certificate of --etcd-cert",
+    }.items():
+        assert_no_go(site.rehearse(0, *flags.split()), REFUSED, reason)
+    assert_go(site.rehearse(0, "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA"))
 
 
 def test_flags_are_refused_with_the_words_of_the_real_start(one):
@@ -182,14 +219,13 @@ def test_a_check_that_cannot_be_made_is_no_go(one):
 @pytest.mark.parametrize("mount, title, reason", [
     ("mount --bind -o ro m0 m0", REFUSED, "Read-only file system"),
     ("mount -t tmpfs -o size=18m none m0 && cp -r --sparse=always copy/member m0", REFUSED, "disk space in m0/member"),
-    ("mount -t tmpfs none m0/member/snap && cp copy/member/snap/db m0/member/snap", REFUSED, "a file system of its own"),
+    ("mount --bind m0/member/snap m0/member/snap", REFUSED, "a mount of its own"),
     ("mount -t tmpfs -o size=100m none scratch", UNCHECKED, "give another --scratch-dir"),
 ])
 def test_an_unfit_disk_is_reported(one, mount, title, reason):
     unshare = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else [])]
     if servers.run(*unshare, "true").returncode != 0:
-        with open(os.environ.get("SKIPPED_TESTS", os.devnull), "a") as skipped:
-            print("rehearsals on unfit disks: cannot create a mount namespace", file=skipped)
+        report_skip("rehearsals on unfit disks", "cannot create a mount namespace")
         pytest.skip("cannot create a mount namespace")
     assert_go(one.rehearse(0))
     shutil.copytree(one.home / "m0", one.home / "copy")

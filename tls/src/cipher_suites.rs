@@ -1,10 +1,15 @@
 //! The versions and cipher suites of TLS that etcd's flags allow.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::PrivateKeyDer;
 use rustls::SupportedCipherSuite;
 use vaultdb_client::tls::provider;
+
+use crate::pem_file::read;
 
 /// rustls neither offers nor accepts a version of which it has no suite.
 #[derive(Debug, Clone)]
@@ -35,6 +40,16 @@ impl CipherSuites {
 
     pub fn has(&self, name: &str) -> bool {
         self.0.cipher_suites.iter().any(|suite| is_named(suite, name))
+    }
+
+    /// Whether a suite of TLS 1.2 suits the type of the private key in this file. Without a readable key, any such suite counts.
+    pub fn serve_tls12_with(&self, key_file: Option<&Path>) -> bool {
+        let algorithm = key_file.and_then(|file| {
+            let key = PrivateKeyDer::from_pem_slice(read(file).ok()?.as_bytes()).ok()?;
+            Some(self.0.key_provider.load_private_key(key).ok()?.algorithm())
+        });
+        let mut suites = self.0.cipher_suites.iter().filter(|suite| suite.tls13().is_none());
+        suites.any(|suite| algorithm.is_none_or(|algorithm| suite.usable_for_signature_algorithm(algorithm)))
     }
 
     pub fn is_empty(&self) -> bool {

@@ -4,22 +4,30 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::RwLock;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::CertificateDer;
 use rustls::{DistinguishedName, RootCertStore};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Token};
+use x509_parser::public_key::PublicKey;
 
 use crate::authorities::Authorities;
 use crate::authority::{common_name, Authority};
 use crate::client_authorities::{unit_of_hash, ClientAuthorities};
 use crate::error::TlsError;
+use crate::fields::Fields;
 use crate::pem_file::{certificates, check_regularly, failed, read};
+use crate::unusable::Unusable;
 
 /// Each handshake lists the names of the authorities, in a message of at most 64 KiB.
 const NAMES_BYTES_MAX: usize = 32 * 1024;
 /// The lengths of TLS and DER in front of each name.
 const NAME_OVERHEAD_BYTES: usize = 6;
+/// ring refuses a shorter modulus.
+const RSA_BYTES_MIN: usize = 256;
 
 /// In PEM. Not `Debug`, which would print the key.
 pub struct IssuedCertificate {
@@ -93,6 +101,18 @@ impl ClientTrust {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let (certificate, key) = self.issuer.sign(params, unix_ms(), token.expires_ms.unwrap_or(u64::MAX))?;
         Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
+    }
+
+    /// Judges the chain of a client in PEM, without a handshake.
+    pub fn check(&self, pem: &str) -> Result<(), Unusable> {
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+        self.current().verify(&chain.map_err(Unusable::other)?, Duration::from_millis(unix_ms())).map(drop)
+    }
+
+    /// Whether an authority of the operator has a key that is too short to verify any certificate.
+    pub fn has_weak_authority(&self) -> bool {
+        let is_weak = |authority: Fields<'_>| matches!(authority.parsed.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.modulus.len() < RSA_BYTES_MIN);
+        self.current().foreign.certificates.iter().any(|listed| Fields::of(listed).is_ok_and(is_weak))
     }
 
     pub(crate) fn current(&self) -> Arc<ClientAuthorities> {

@@ -34,5 +34,5 @@ pub use etcd_certificates::{server_from_files, Flaw, PeerCertificate, PeerRules,
 pub use expiry::Expiry;
 pub use own_key::OwnCertificate;
 pub use renewed_identity::with_renewed_identity;
-pub use restrictions::Restrictions;
+pub use restrictions::{check_revocation_list, Restrictions};
 pub use unusable::Unusable;

@@ -29,6 +29,12 @@ pub struct Restrictions {
     pub revocation_list: Option<PathBuf>,
 }
 
+/// # Errors
+/// If nobody could connect with this revocation list.
+pub fn check_revocation_list(file: &Path) -> io::Result<()> {
+    is_revoked(file, &[]).map(drop)
+}
+
 impl Restrictions {
     /// # Errors
     /// The end of the sentence "the certificate …".

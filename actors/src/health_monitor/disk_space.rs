@@ -36,17 +36,15 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// While the store could not be rewritten in the room that is left, measurements come this many times as often.
 const HURRY_FACTOR: u32 = 5;
 
-impl SpaceOptions {
-    fn reserve_bytes(&self, total_bytes: u64) -> u64 {
-        self.free_bytes_min.min(total_bytes / TOTAL_PER_RESERVE)
-    }
+fn reserve_bytes(options: &SpaceOptions, total_bytes: u64) -> u64 {
+    options.free_bytes_min.min(total_bytes / TOTAL_PER_RESERVE)
+}
 
-    /// Estimates generously what must be free on a disk of this size, beside a new store, for the node to accept values.
-    pub fn spare_bytes_max(&self, total_bytes: u64) -> u64 {
-        let reserve = self.reserve_bytes(total_bytes);
-        // The first compactions take about as much as the reserve.
-        2 * reserve + Limits::new(self.ballast_bytes, reserve, total_bytes).without_leases()
-    }
+/// Estimates generously what must be free on a disk of this size, beside a new store, for the node to accept values.
+pub fn spare_disk_bytes(options: &SpaceOptions, total_bytes: u64) -> u64 {
+    let reserve = reserve_bytes(options, total_bytes);
+    // The first compactions take about as much as the reserve.
+    2 * reserve + Limits::new(options.ballast_bytes, reserve, total_bytes).without_leases()
 }
 
 trait Disk: Send + 'static {
@@ -108,7 +106,7 @@ impl Thresholds {
         file_bytes: u64,
         last: Shares,
     ) -> Self {
-        let reserve = options.reserve_bytes(total_bytes);
+        let reserve = reserve_bytes(options, total_bytes);
         if reserve == 0 {
             return Self { read_only: 0, resume: 0, critical: 0, ballast: Shares::default() };
         }

@@ -26,12 +26,12 @@ pub async fn is_etcd(link: &Link, raft_addr: &str) -> bool {
     matches!(timeout(ANSWER_TIMEOUT, ask).await, Ok(Ok(_)))
 }
 
-/// Calls a running etcd as this node will call its successor, and returns its version. The caller limits the time.
+/// Calls a running etcd as this node will call the node in its place, and returns its version. The caller limits the time.
 ///
 /// # Errors
 /// If no etcd responds, or if one of the two nodes would refuse the certificate of the other.
 pub async fn rehearse_call(certificate: Option<&PeerCertificate>, raft_addr: &str) -> io::Result<String> {
-    // With this address, the dialler reports the one from which it has called.
+    // For a node that listens on all addresses, the dialler returns the source address of the connection.
     let dialler = Tcp { listen_ip: Some(Ipv4Addr::UNSPECIFIED.into()) };
     let (connection, own_ip) = dialler.dial_with_own_ip(raft_addr).await?;
     if let Some((certificate, own_ip)) = certificate.zip(own_ip) {

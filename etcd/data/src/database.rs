@@ -88,7 +88,8 @@ impl Database {
         })
     }
 
-    /// Each lease takes a revision. In etcd, one without keys takes none, so no revision that a client has seen gets another meaning.
+    /// Each lease takes a revision, although in etcd one without keys takes none. Too many are safe: only too few could give a
+    /// revision that a client has seen another meaning.
     pub(crate) fn revoke(&mut self, leases: BTreeSet<i64>) {
         self.revision += leases.len() as u64;
         self.revoked = leases;

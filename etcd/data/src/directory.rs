@@ -68,7 +68,8 @@ impl DataDirectory {
     /// Also if etcd changes a part of its log while that is read. Another attempt can succeed.
     pub fn open_running(dir: &Path, wal_dir: Option<&Path>, snapshot: Database) -> Result<Self> {
         // By the time that etcd stops, it will have applied all that its log has now.
-        Self::read(dir, wal_dir, u64::MAX, snapshot)
+        let applied_index = u64::MAX;
+        Self::read(dir, wal_dir, applied_index, snapshot)
     }
 
     fn read(dir: &Path, wal_dir: Option<&Path>, applied_index: u64, mut database: Database) -> Result<Self> {

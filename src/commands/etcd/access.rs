@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use vaultdb_actors::SessionTtl;
-use vaultdb_edge::{EtcdKey, JwtVerifier};
+use vaultdb_edge::{CertificateRules, EtcdKey, JwtVerifier};
 use vaultdb_kv::units::parse_duration;
-use vaultdb_tls::CipherSuites;
+use vaultdb_tls::{check_revocation_list, CipherSuites};
 
 use super::flags::{invalid, parse_switch, Flags};
 use crate::etcd_mode::TokenRules;
@@ -75,8 +75,19 @@ pub fn source_ip(flags: &Flags) -> Option<IpAddr> {
 }
 
 /// Lists the unmet flags other than `--auth-token`, and logs the gates that have no effect.
-pub fn unmet_flags(flags: &Flags) -> Vec<Failure> {
-    let mut unmet = Vec::new();
+pub fn unmet_flags(flags: &Flags, clients: Option<&CertificateRules>) -> Vec<Failure> {
+    let mut unmet = unmet_by_tls(flags, clients);
+    for place in &flags.misplaced {
+        unmet.push(Failure::usage(format!(
+            "{place}: etcd ignores this key there, but VaultDB would obey it: remove it"
+        )));
+    }
+    for name in ["enable-v2", "enable-v2v3"].into_iter().filter(|name| flags.has(name)) {
+        unmet.push(invalid(
+            name,
+            "VaultDB has no v2 API, and does not keep its keys: remove the flag if no client uses them",
+        ));
+    }
     for item in flags.list("feature-gates") {
         match parse_gate(&item) {
             Some((LOCAL_ADDRESS_GATE | ALPHA_GATES, _)) => {}
@@ -96,12 +107,29 @@ pub fn unmet_flags(flags: &Flags) -> Vec<Failure> {
             "pages of other origins cannot call VaultDB: remove the flag if none needs to",
         ));
     }
+    unmet
+}
+
+/// Lists the limits of VaultDB's TLS that would lock out clients whom etcd accepts.
+fn unmet_by_tls(flags: &Flags, clients: Option<&CertificateRules>) -> Vec<Failure> {
+    let mut unmet = Vec::new();
     let names = flags.list("cipher-suites");
-    let has_suite = names.iter().any(|name| CipherSuites::default().has(name));
-    if !names.is_empty() && !has_suite {
-        let reason =
-            "none is supported, so no client with TLS 1.2 could connect: add one with ECDHE and AES-GCM";
+    let kept = CipherSuites::default().with_tls12_only_by(&names);
+    if names.iter().any(|name| !kept.has(name))
+        && !kept.serve_tls12_with(flags.get("key-file").map(Path::new))
+    {
+        let reason = "none is supported with this key, so no client with TLS 1.2 could connect: add one with ECDHE and AES-GCM";
         unmet.push(invalid("cipher-suites", reason));
+    }
+    let Some(CertificateRules { trust, restrictions, .. }) = clients else { return unmet };
+    if trust.has_weak_authority() {
+        unmet.push(invalid(
+            "trusted-ca-file",
+            "a CA has an RSA key of less than 2048 bits, so its clients could not connect",
+        ));
+    }
+    if let Some(Err(error)) = restrictions.revocation_list.as_deref().map(check_revocation_list) {
+        unmet.push(invalid("client-crl-file", format!("no client could connect: {error}")));
     }
     unmet
 }

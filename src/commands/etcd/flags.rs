@@ -15,7 +15,10 @@ pub const OBEYED: &str = "name data-dir config-file listen-client-urls listen-cl
     watch-progress-notify-interval log-level host-whitelist wal-dir cipher-suites client-crl-file peer-crl-file \
     client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname peer-skip-client-san-verification? \
     auth-token auth-token-ttl enable-grpc-gateway? max-concurrent-streams max-learners client-cert-allowed-cn \
-    warning-apply-duration warning-unary-request-duration feature-gates set-member-localaddr? cors";
+    warning-apply-duration warning-unary-request-duration feature-gates set-member-localaddr?";
+
+/// The node cannot obey these, but their values decide whether it may take over.
+const EXAMINED: &str = "cors enable-v2? enable-v2v3";
 
 /// They tune what a node does not have, or ask for what it does anyway.
 const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-entries max-snapshots max-wals \
@@ -31,7 +34,7 @@ const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-ent
     self-signed-cert-validity client-cert-file client-key-file enable-pprof? metrics \
     enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
     distributed-tracing-instance-id distributed-tracing-sampling-rate logger log-format log-outputs log-output \
-    log-package-levels debug? enable-log-rotation? log-rotation-config-json enable-v2? enable-v2v3 v2-deprecation \
+    log-package-levels debug? enable-log-rotation? log-rotation-config-json v2-deprecation \
     discovery-fallback discovery-dial-timeout discovery-request-timeout discovery-keepalive-time \
     discovery-keepalive-timeout discovery-insecure-transport? discovery-insecure-skip-tls-verify? discovery-cert \
     discovery-key discovery-cacert discovery-user discovery-password proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout \
@@ -50,7 +53,7 @@ const REFUSED: [(&str, &str); 4] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
-    Obeyed,
+    Kept,
     Ignored,
     Refused(&'static str),
 }
@@ -66,7 +69,9 @@ impl Flag {
     pub fn named(name: &str) -> Option<Self> {
         let name = name.strip_prefix("experimental-").unwrap_or(name);
         let refused = REFUSED.map(|(list, advice)| (list, Treatment::Refused(advice)));
-        let lists = [(OBEYED, Treatment::Obeyed), (IGNORED, Treatment::Ignored)].into_iter().chain(refused);
+        let lists = [(OBEYED, Treatment::Kept), (EXAMINED, Treatment::Kept), (IGNORED, Treatment::Ignored)]
+            .into_iter()
+            .chain(refused);
         let mut flags = lists.flat_map(|(list, treatment)| {
             let flag = move |word: &'static str| Flag {
                 name: word.trim_end_matches('?'),
@@ -79,7 +84,7 @@ impl Flag {
     }
 }
 
-/// The flags that are obeyed and have a value. A switch has one only if it is on.
+/// The flags that are kept and have a value. A switch has one only if it is on.
 #[derive(Debug, Default)]
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
@@ -87,6 +92,8 @@ pub struct Flags {
     off: BTreeSet<&'static str>,
     /// Lines for the log.
     pub notices: Vec<String>,
+    /// These keys of the YAML file are obeyed, although etcd does not look for them in their place.
+    pub misplaced: Vec<String>,
 }
 
 impl Flags {
@@ -107,7 +114,7 @@ impl Flags {
         }
         match flag.treatment {
             _ if !is_on => drop(self.values.remove(flag.name)),
-            Treatment::Obeyed => drop(self.values.insert(flag.name, value.to_owned())),
+            Treatment::Kept => drop(self.values.insert(flag.name, value.to_owned())),
             Treatment::Ignored => {
                 self.notices.push(format!("{place} has no effect in VaultDB, and is ignored"))
             }
@@ -119,7 +126,7 @@ impl Flags {
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
-        debug_assert!(Flag::named(name).is_some_and(|flag| flag.treatment == Treatment::Obeyed), "{name}");
+        debug_assert!(Flag::named(name).is_some_and(|flag| flag.treatment == Treatment::Kept), "{name}");
         self.values.get(name).map(String::as_str)
     }
 
@@ -176,8 +183,8 @@ pub fn whole_number(text: &str) -> Option<u64> {
 /// The spellings of Go, and those of YAML 1.1.
 pub fn parse_switch(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
-        "true" | "t" | "1" | "yes" | "on" => Some(true),
-        "false" | "f" | "0" | "no" | "off" => Some(false),
+        "true" | "t" | "1" | "yes" | "y" | "on" => Some(true),
+        "false" | "f" | "0" | "no" | "n" | "off" => Some(false),
         _ => None,
     }
 }

@@ -28,9 +28,11 @@ pub fn etcd_setup(
     let listening = flags.urls("listen-peer-urls", PEER_URL)?;
     let has_tls = member.peer_urls[0].starts_with("https:");
     if listening.iter().any(|(_, url)| url.is_https != has_tls) {
+        let origin =
+            if foreign.is_some() { ", which etcd's data has: see `etcdctl member update`" } else { "" };
         return Err(invalid(
             "listen-peer-urls",
-            format!("all must have the scheme of {}", member.peer_urls[0]),
+            format!("all must have the scheme of {}{origin}", member.peer_urls[0]),
         ));
     }
     if !has_tls {
@@ -48,7 +50,8 @@ pub fn etcd_setup(
             peer_addresses.push(address);
         }
     }
-    let mut unmet_flags = unmet_flags(flags);
+    let client_certificates = client_rules(flags)?;
+    let mut unmet_flags = unmet_flags(flags, client_certificates.as_ref());
     Ok(EtcdSetup {
         member,
         peer_addresses,
@@ -57,7 +60,7 @@ pub fn etcd_setup(
             .transpose()?,
         ports,
         http_port,
-        client_certificates: client_rules(flags)?,
+        client_certificates,
         limits: flag_limits(flags)?,
         txn_list_max: txn_list_max(flags)?,
         tokens: token_rules(flags, &mut unmet_flags)?,

@@ -3,10 +3,24 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::flags::{invalid, Flag, Flags};
+use super::flags::{invalid, parse_switch, Flag, Flags};
 use crate::commands::import::{from_yaml, Content, Node};
 use crate::failure::Failure;
 use crate::input_file::read_text;
+
+/// etcd reads exactly these keys in the sections `client-transport-security` and `peer-transport-security`.
+const SECTION_KEYS: [&str; 10] = [
+    "cert-file",
+    "key-file",
+    "client-cert-file",
+    "client-key-file",
+    "client-cert-auth",
+    "trusted-ca-file",
+    "auto-tls",
+    "allowed-cn",
+    "allowed-hostname",
+    "skip-client-san-verification",
+];
 
 /// A flag, its value, and how messages name it.
 type Given = (Option<Flag>, String, String);
@@ -20,7 +34,7 @@ pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Fla
         if given.len() > 1 {
             flags.notices.push(format!("{path} replaces all other flags and ETCD_* variables"));
         }
-        given = from_file(path)?;
+        given = from_file(path, &mut flags.misplaced)?;
     }
     let mut refusals = Vec::new();
     for (flag, value, place) in given {
@@ -77,7 +91,8 @@ fn unexpected(argument: &str) -> Failure {
     })
 }
 
-fn from_file(path: &str) -> Result<Vec<Given>, Failure> {
+/// Adds the keys to `misplaced` that turn something on, and that etcd would not find.
+fn from_file(path: &str, misplaced: &mut Vec<String>) -> Result<Vec<Given>, Failure> {
     let failed = |reason: &dyn std::fmt::Display| invalid("config-file", format!("{path}: {reason}"));
     let text = read_text(Path::new(path)).map_err(|error| failed(&error))?;
     let root = from_yaml(&text, 0).map_err(|error| failed(&error))?.into_iter().next();
@@ -89,6 +104,8 @@ fn from_file(path: &str) -> Result<Vec<Given>, Failure> {
     };
     let mut given = Vec::new();
     for (key, node) in entries {
+        // etcd ignores the case of a key.
+        let key = key.to_ascii_lowercase();
         let (section, entries) = match node.content {
             Content::Map(inner) if key.ends_with("-transport-security") => (key, inner),
             Content::Null if key.ends_with("-transport-security") => continue,
@@ -100,17 +117,31 @@ fn from_file(path: &str) -> Result<Vec<Given>, Failure> {
             _ => (String::new(), vec![(key, node)]),
         };
         for (key, node) in entries {
-            let (flag, place) =
-                (Flag::named(&flag_name(&section, &key)), format!("{key} in {path}, line {}", node.line));
+            let place = format!("{key} in {path}, line {}", node.line);
+            let key = key.to_ascii_lowercase();
+            let flag = Flag::named(&flag_name(&section, &key));
             let value = plain_value(&node).or(flag.is_none().then(String::new));
-            given.push((
-                flag,
-                value.ok_or_else(|| Failure::usage(format!("{place}: it needs a plain value")))?,
-                place,
-            ));
+            let value = value.ok_or_else(|| Failure::usage(format!("{place}: it needs a plain value")))?;
+            if flag.is_some() && !is_read_by_etcd(&section, &key) {
+                // Such a key must not turn off what the right one has turned on.
+                if value.is_empty() || parse_switch(&value) == Some(false) {
+                    continue;
+                }
+                misplaced.push(place.clone());
+            }
+            given.push((flag, value, place));
         }
     }
     Ok(given)
+}
+
+/// The file has certificates only in the two sections, and no revocation lists.
+fn is_read_by_etcd(section: &str, key: &str) -> bool {
+    match section {
+        "" => !SECTION_KEYS.iter().chain(&["crl-file"]).any(|of_tls| key.ends_with(of_tls)),
+        "client-transport-security" | "peer-transport-security" => SECTION_KEYS.contains(&key),
+        _ => false,
+    }
 }
 
 fn flag_name(section: &str, key: &str) -> String {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::fs::{access, statfs, Access};
 use rustix::process::geteuid;
 use socket2::{Domain, Socket, Type};
-use vaultdb_actors::SpaceOptions;
+use vaultdb_actors::{spare_disk_bytes, SpaceOptions};
 use vaultdb_config::Config;
 use vaultdb_kv::units::show_size;
 use vaultdb_storage::DiskSpace;
@@ -35,9 +35,9 @@ pub fn check_files(report: &Report, layout: &Layout, config: &Config) {
             check_writable(path).map_err(|error| format!("cannot write to {}: {error}", path.display())),
         );
     }
-    if device(&member) != device(&snap) {
+    if are_on_different_mounts(&snap, &member) {
         report.refused(format!(
-            "{} is a file system of its own, so etcd's database cannot be moved out of it",
+            "{} is a mount of its own, so etcd's database cannot be moved out of it",
             snap.display()
         ));
     }
@@ -49,6 +49,13 @@ pub fn check_files(report: &Report, layout: &Layout, config: &Config) {
             format!("etcd's data belongs to user {owner}: run the rehearsal as that user"),
         );
     }
+}
+
+/// A bind mount has the device of its source. But the kernel refuses a rename between two mounts before it looks for the file.
+fn are_on_different_mounts(one: &Path, other: &Path) -> bool {
+    const MISSING: &str = "vaultdb-dry-run.missing";
+    let renamed = fs::rename(one.join(MISSING), other.join(MISSING));
+    device(one) != device(other) || renamed.is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices)
 }
 
 /// A missing file or folder would be created in its parent.
@@ -85,7 +92,7 @@ pub fn check_space(
     let options = SpaceOptions::new(layout.home(), config.disk_free_bytes_min, config.ballast_bytes);
     check_free(report, &layout.home(), |total_bytes| {
         // The sorted copy is gone by the time that the node needs its reserve.
-        converted_bytes + snapshot_bytes.max(options.spare_bytes_max(total_bytes))
+        converted_bytes + snapshot_bytes.max(spare_disk_bytes(&options, total_bytes))
     });
     if let Some(dir) = &layout.wal_dir {
         check_free(report, dir, |_| LOG_SEGMENTS * config.wal_segment_bytes);

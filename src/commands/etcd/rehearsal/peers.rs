@@ -1,4 +1,4 @@
-//! Checks the members of the running etcd: their versions, and whether their successors will accept each other.
+//! Checks the members of the running etcd: their versions, and whether the nodes in their places will accept each other.
 
 use std::io;
 use std::time::Duration;
@@ -42,10 +42,18 @@ async fn call(report: &Report, setup: &EtcdSetup, member: &ForeignMember) {
     let called = timeout(CALL_TIMEOUT, rehearse_call(setup.peer_certificate.as_ref(), &member.address)).await;
     match called.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(version) => check_version(report, &name, &version),
-        Err(error) if member.is_learner => report.unchecked(&name, error),
+        Err(error) if !is_unreachable(&error) => report.refused(format!("{name}: {error}")),
+        Err(error) if member.is_learner => {
+            report.unchecked(&name, format!("{error}. Start this learner, or remove it"))
+        }
         Err(error) => report
-            .refused(format!("{name}: {error}. A takeover waits for all voters, so remove any that is lost")),
+            .refused(format!("{name}: {error}. A takeover waits for all voters, so remove it if it is lost")),
     }
+}
+
+fn is_unreachable(error: &io::Error) -> bool {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+    matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable | TimedOut)
 }
 
 pub fn check_version(report: &Report, member: &str, version: &str) {

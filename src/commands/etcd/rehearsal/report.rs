@@ -11,10 +11,9 @@ use crate::commands::output::print;
 use crate::escape::escape_text;
 use crate::failure::Failure;
 
-const ALWAYS_DIFFERENT: [&str; 3] = [
+const ALWAYS_DIFFERENT: [&str; 2] = [
     "the history is dropped, so a watch from an earlier revision ends as compacted",
     "the cluster and its members get new IDs",
-    "there is no v2 API, and its keys are not kept",
 ];
 const STEPS: &str = "\
 Steps:

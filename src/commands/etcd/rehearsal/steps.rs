@@ -155,7 +155,7 @@ impl Rehearsal {
 
     /// Without the data, the flags stand in for the member's peer URLs.
     async fn check_ports(&mut self, content: Option<&Content>) -> Option<()> {
-        let Self { report, start: Start { flags, layout, config }, .. } = self;
+        let Self { report, args, start: Start { flags, layout, config } } = self;
         let place = report.require(match content {
             Some(content) => place_node(config, flags, content),
             None => advertised(flags, None).map(|peer_urls| Place { peer_urls, foreign: None }),
@@ -164,6 +164,13 @@ impl Rehearsal {
         setup.unmet_flags.iter().for_each(|unmet| report.refused(unmet));
         if setup.unmet_flags.is_empty() {
             report.passed("flags, and the files that they name");
+        }
+        // This is the only certificate of a client that the rehearsal sees.
+        let given = args.access.credentials().ok().and_then(|given| given.cert);
+        if let Some((rules, pem)) = setup.client_certificates.as_ref().zip(given) {
+            report.require(
+                rules.trust.check(&pem).map_err(|reason| format!("the certificate of --etcd-cert {reason}")),
+            );
         }
         machine::check_addresses(report, &setup, config);
         if let Some(data) = &setup.foreign {
