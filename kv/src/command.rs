@@ -191,6 +191,21 @@ impl Command {
         }
     }
 
+    /// Counts the operations with which a client deletes a key or a range.
+    pub(crate) fn delete_count(&self) -> usize {
+        match self.bare() {
+            Command::Delete { .. } => 1,
+            Command::ConditionalWrite(conditional) => match &conditional.write {
+                Write::Delete { .. } => 1,
+                Write::Txn(txn) => {
+                    txn.operations().filter(|operation| matches!(operation, Operation::Delete { .. })).count()
+                }
+                Write::Set { .. } | Write::SetLeased { .. } | Write::GrantLease(_) => 0,
+            },
+            _ => 0,
+        }
+    }
+
     /// Whether it may grant a lease that is not known yet.
     pub fn adds_lease(&self, is_known: impl Fn(LeaseId) -> bool) -> bool {
         match self {

@@ -4,15 +4,14 @@
 //! atomic loads. Reservations since the last measurement count, so that a burst of writes cannot fill the disk.
 //! Invariant: a refused write has reached no log.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
-
+use crate::command::Command;
 use crate::faults::Faults;
+use crate::shortage::Shortage;
 
 /// Disk space for one byte of a write: in the log, in the file to which it is flushed, and in the compacted file.
 const DISK_BYTES_PER_BYTE: u64 = 3;
@@ -24,31 +23,14 @@ pub const SHARE_BYTES_MIN: u64 = 2 << 20;
 const LEASE_STEP_BYTES: u64 = 1 << 20;
 /// A leader repeats its offer of a snapshot within this time, for as long as the snapshot is needed.
 const MISSING_KEPT_MAX: Duration = Duration::from_secs(20);
+/// A deleted key gets a tombstone and an event, which contains the tombstone and the old record.
+pub const DELETE_BYTES_PER_RECORD_BYTE: u64 = 3;
+/// The record of a key takes about this much besides the key.
+const RECORD_OVERHEAD_BYTES: u64 = 100;
 /// Deletes may take the free space divided by this. The rest is for the cleanup and the compactions that free their space.
 const FREE_PER_DELETED: u64 = 2;
 /// The history of a delete on a full disk is compacted and removed within this time.
 const DELETES_COUNTED_FOR: Duration = Duration::from_secs(10);
-
-/// Why a node refuses writes that set a value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shortage {
-    /// The name of the node whose disk is nearly full.
-    pub node: String,
-    pub free_bytes: u64,
-    /// Free space at which it accepts the write. Both numbers are 0 if they are unknown.
-    pub needed_bytes: u64,
-}
-
-impl fmt::Display for Shortage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { node, free_bytes, needed_bytes } = self;
-        write!(f, "the disk of {node} is nearly full")?;
-        if *needed_bytes > 0 {
-            write!(f, ": {free_bytes} bytes are free, {needed_bytes} are needed for writes")?;
-        }
-        Ok(())
-    }
-}
 
 /// A measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -238,6 +220,25 @@ impl DiskBudget {
         }
     }
 
+    /// Reserves space for a client's command, whose payload has `bytes`. Returns why the command must be refused.
+    ///
+    /// Each delete counts as one key. Only the store knows how many a range has, so the caller reserves the space for those.
+    pub fn reserve_command(&self, command: &Command, bytes: u64) -> Option<Shortage> {
+        if command.grows() {
+            return self.reserve(bytes);
+        }
+        // While the node accepts values, its reserve covers the deletes until the next measurement.
+        if !self.read_only.load(Ordering::Acquire) {
+            return None;
+        }
+        let deletes = command.delete_count() as u64;
+        if deletes == 0 {
+            return None;
+        }
+        let record_bytes = bytes + deletes * RECORD_OVERHEAD_BYTES;
+        self.reserve_delete(record_bytes * DELETE_BYTES_PER_RECORD_BYTE, Instant::now())
+    }
+
     /// Reserves space for a write that sets a value. Returns why the write must be refused.
     pub fn reserve(&self, bytes: u64) -> Option<Shortage> {
         let threshold = self.read_only_below.load(Ordering::Relaxed);
@@ -363,6 +364,18 @@ mod tests {
         disk_budget.record(measured(0, true), THRESHOLDS);
         let later = start + DELETES_COUNTED_FOR;
         assert_eq!([3, 2, 1].map(|mib| accepts(mib, later)), [false, true, false]);
+    }
+
+    #[test]
+    fn deletes_by_name_are_limited_only_on_a_full_disk() {
+        let disk_budget = DiskBudget::default();
+        let delete = Command::Delete { key: crate::key::Key::new("k".to_owned()).expect("a key") };
+        let accepts = |command| disk_budget.reserve_command(command, SHARE_BYTES_MIN / 8).is_none();
+        assert_eq!([&delete; 3].map(accepts), [true; 3]);
+
+        disk_budget.record(measured(0, true), THRESHOLDS);
+        assert_eq!([&delete; 3].map(accepts), [true, true, false]);
+        assert_eq!(disk_budget.reserve_command(&Command::Compact { revision: 1 }, SHARE_BYTES_MIN), None);
     }
 
     /// It triggers a measurement at the threshold, and is refused before the disk is full.

@@ -16,7 +16,7 @@ const BASE_PER_STORE_MAX: u64 = 4;
 const NEED_PER_MARGIN: u64 = 8;
 const MARGIN_BYTES_MIN: u64 = 1 << 20;
 /// Deleting a key writes about three times its record. The cleanup and the compaction may each write as much again.
-const DELETE_BYTES_PER_RECORD_BYTE: u64 = 9;
+const PEAK_BYTES_PER_DELETED_BYTE: u64 = 9;
 /// Deletes get at most this many times the base. More deletes are refused until the earlier ones have freed their space.
 const DELETES_PER_BASE_MAX: u64 = 4;
 /// Another program may take all that a start releases. The base divided by this is left for the starts after that.
@@ -102,7 +102,7 @@ impl Shares {
 
 /// Returns the space that is kept for deletes. Like the base, it need not exceed the store.
 fn delete_bytes(store: StoreSpace, base: u64) -> u64 {
-    let for_all_keys = store.record_bytes * DELETE_BYTES_PER_RECORD_BYTE;
+    let for_all_keys = store.record_bytes * PEAK_BYTES_PER_DELETED_BYTE;
     for_all_keys.min(base * DELETES_PER_BASE_MAX).min(store.bytes)
 }
 

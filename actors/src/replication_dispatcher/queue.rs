@@ -77,8 +77,7 @@ impl Queue {
             self.answer(displaced, Err(WriteError::Overloaded));
         }
         self.check_room_for_lease(&write.command)?;
-        let adds_data = write.command.grows();
-        let shortage = adds_data.then(|| self.options.disk_budget.reserve(write.bytes as u64)).flatten();
+        let shortage = self.options.disk_budget.reserve_command(&write.command, write.bytes as u64);
         shortage.map_or(Ok(()), |shortage| Err(WriteError::OutOfSpace(shortage)))
     }
 

@@ -1,4 +1,4 @@
-//! A leader whose disk is nearly full refuses the writes of its peers that add data.
+//! A leader whose disk is nearly full refuses the writes of its peers that do not fit.
 //!
 //! Only for forwarded writes: each node checks the writes of its own clients earlier. Invariant: a refused command has
 //! reached no log, and each answer is at the position of its command.
@@ -10,8 +10,7 @@ use vaultdb_kv::{DiskBudget, Shortage};
 use crate::api::ProposeError;
 use crate::log_entry::SharedCommand;
 
-/// Passes `commands` to `take`, without those that set a value while this node, as the leader, has no space for them. One
-/// answer per command, in order.
+/// Passes `commands` to `take`, without those for which this node, as the leader, has no space. Returns one answer for each command.
 pub async fn admit<T, F>(
     is_leader: bool,
     disk_budget: &DiskBudget,
@@ -46,7 +45,7 @@ where
 
 fn refusal(disk_budget: &DiskBudget, command: &SharedCommand) -> Option<Shortage> {
     let bytes = u64::try_from(command.inner.payload_bytes()).unwrap_or(u64::MAX);
-    command.inner.grows().then(|| disk_budget.reserve(bytes)).flatten()
+    disk_budget.reserve_command(&command.inner, bytes)
 }
 
 #[cfg(test)]
