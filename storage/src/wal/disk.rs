@@ -119,8 +119,10 @@ impl Disk for RealDisk {
         if *has_failed {
             return Err(io::Error::other("an earlier sync of the directory has failed"));
         }
-        // After a full disk, the segment is created anew.
-        self.dir.sync_all().inspect_err(|error| *has_failed = error.kind() != io::ErrorKind::StorageFull)
+        let synced = self.dir.sync_all();
+        // A lack of space need not be remembered: the creator of a segment starts over, and the remover ends the log.
+        *has_failed = synced.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::StorageFull);
+        synced
     }
 
     fn path(&self) -> &Path {

@@ -124,6 +124,7 @@ fn create_segments(
 
 fn remove_segments(disk: &dyn Disk, removals: &Receiver<Removal>, completions: &Completions) {
     for removal in removals {
+        // The end of this turn frees a `Removal::Memory`.
         let Removal::Segments(numbers) = removal else { continue };
         for number in numbers {
             // Each removal is synced, so that a crash cannot leave a gap between segments.
