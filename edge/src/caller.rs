@@ -35,7 +35,7 @@ pub struct Caller {
     token: Option<Rc<str>>,
     /// This is set only if the token is a JWT.
     jwt: Option<Arc<JwtVerifier>>,
-    /// As in etcd, an admin with an outdated JWT may do all but use keys. So it can ask for the revision that its next token needs.
+    /// As in etcd, an admin with an outdated JWT loses only its access to data. So it can ask for the revision that its next token needs.
     is_outdated: bool,
     /// Takes the place of a missing token.
     certificate: Option<Rc<ShownCertificate>>,
@@ -157,12 +157,12 @@ impl Caller {
         deadline: Instant,
     ) -> Result<(), Denied> {
         let found = self.look_up(worker, check, deadline).await?;
-        let session = self.token.as_deref().filter(|_| matches!(found, Some(Principal::User(_))));
-        if session.is_some_and(|session| !tokens::admit_session(worker, session)) {
+        let user_token = self.token.as_deref().filter(|_| matches!(found, Some(Principal::User(_))));
+        if user_token.is_some_and(|token| !tokens::admit_session(worker, token)) {
             return Err(Denied::InvalidToken);
         }
         self.is_outdated =
-            self.jwt.as_ref().zip(session).is_some_and(|(jwt, token)| jwt.is_outdated(token, worker));
+            self.jwt.as_ref().zip(user_token).is_some_and(|(jwt, token)| jwt.is_outdated(token, worker));
         if self.is_outdated && !found.as_ref().is_some_and(|user| user.allows(&Need::Admin)) {
             return Err(Denied::OutdatedJwt);
         }

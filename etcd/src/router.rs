@@ -18,7 +18,7 @@ use tokio::time::timeout_at;
 use tonic::Code;
 use vaultdb_actors::fairness::stopwatch::{self, Phase};
 use vaultdb_actors::{follow, has_withdrawn, leader_lost, leaderless, LEADERLESS_MAX, SECOND_CLUSTER};
-use vaultdb_edge::{collect_body, host_name, Permit};
+use vaultdb_edge::{collect_body, host_name, Permit, JWT_BYTES_MAX};
 use vaultdb_kv::limits::{txn_parts_max, BATCH_BYTES_MAX};
 use vaultdb_kv::users::ROLE_BYTES_MAX;
 use vaultdb_kv::{text, Limits};
@@ -283,6 +283,10 @@ async fn receive(call: &Call, body: RequestBody, permit: Option<&Permit>) -> Res
         (Access::Keys, Wire::Json) => payload / 3 * 4 + envelope,
         _ if matches!(call.method, Method::RoleGrantPermission | Method::RoleRevokePermission) => {
             2 * ROLE_BYTES_MAX
+        }
+        // The password may be a JWT.
+        _ if call.method == Method::Authenticate && call.worker.shared.edge.jwt.is_some() => {
+            SMALL_REQUEST_BYTES_MAX + JWT_BYTES_MAX
         }
         _ => SMALL_REQUEST_BYTES_MAX,
     };

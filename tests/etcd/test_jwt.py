@@ -158,7 +158,7 @@ def test_a_token_has_the_rights_of_its_user_for_as_long_as_that_exists(native):
     largest = max((each for size in range(5_680, 5_740) if len(each := native.token(pad="x" * size)) <= 8_192), key=len)
     assert len(largest) >= 8_191 and native.status(largest) == 200
     etcdctl = [servers.ETCDCTL, f"--endpoints=https://{native.cluster.etcd_endpoint(0)}", f"--cacert={native.cluster.authority()}"]
-    assert servers.output(*etcdctl, f"--user={USER}", f"--password={token}", "get", "app/a") == "app/a\n1\n"
+    assert servers.output(*etcdctl, f"--user={USER}", f"--password={largest}", "get", "app/a") == "app/a\n1\n"
     assert servers.run(*etcdctl, "--user=root", f"--password={token}", "get", "app/a").returncode != 0
     native.cluster.as_admin("user", "remove", USER, "--yes")
     assert native.status(token) == 401
@@ -191,6 +191,8 @@ def test_the_keys_follow_their_file(native):
     first = native.token()
     native.file.write_text('{"keys": [')
     native.wait_for_line("keeping the previous keys")
+    native.file.write_bytes(public_pem(rsa.generate_private_key(65537, 1024)))
+    native.wait_for_line("2048 to 8192 bits")
     assert native.status(first) == 200
 
     keys = {algorithm: new_key(algorithm) for algorithm in ("ES256", "ES384", "EdDSA", "PS256", "PS512", "RS384")}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 use vaultdb_kv::users::USER_NAME_BYTES_MAX;
 
-pub(super) const TOKEN_BYTES_MAX: usize = 8 << 10;
+pub const JWT_BYTES_MAX: usize = 8 << 10;
 /// A new token is used at once, and the issuer's clock may be ahead. An expiry gets no such time.
 const CLOCK_SKEW_MS: u64 = 60_000;
 
@@ -30,7 +30,7 @@ pub(super) enum Rules {
 /// The texts repeat nothing that a stranger has sent, so the log can count their repetitions.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("it has more than {TOKEN_BYTES_MAX} bytes")]
+    #[error("it has more than {JWT_BYTES_MAX} bytes")]
     Oversized,
     #[error("it is malformed, or needs an unsupported algorithm or extension")]
     Malformed,

@@ -12,6 +12,6 @@ mod key_file;
 mod signatures;
 mod verifier;
 
-pub use claims::Issuer;
+pub use claims::{Issuer, JWT_BYTES_MAX};
 pub(crate) use verifier::has_jwt_form;
 pub use verifier::{EtcdKey, JwtVerifier};

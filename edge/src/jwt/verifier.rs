@@ -17,7 +17,7 @@ use vaultdb_actors::{users, WorkerHandle};
 use vaultdb_kv::access::{token_hash, TokenHash};
 use vaultdb_kv::{unix_ms, Principal};
 
-use super::claims::{Claims, Issuer, Refusal, Rules, TOKEN_BYTES_MAX};
+use super::claims::{Claims, Issuer, Refusal, Rules, JWT_BYTES_MAX};
 use super::key::Key;
 use super::{key_file, signatures};
 use crate::denied::Denied;
@@ -58,11 +58,8 @@ impl JwtVerifier {
     /// If the file has no usable key, and is not an empty JWKS.
     pub fn open(file: &Path, issuer: Issuer) -> Result<Arc<Self>, String> {
         let content = key_file::read(file).map_err(in_file(file))?;
-        let found = key_file::public_keys(&content).map_err(in_file(file))?;
-        if let Some(Err(reason)) = found.first().filter(|_| found.iter().all(Result::is_err)) {
-            return Err(in_file(file)(reason.clone()));
-        }
-        let verifier = Self::new(Rules::Native(issuer), usable(file, found));
+        let keys = usable_keys(file, &content).map_err(in_file(file))?;
+        let verifier = Self::new(Rules::Native(issuer), keys);
         let owner = Arc::downgrade(&verifier);
         let file = file.to_owned();
         let started =
@@ -115,14 +112,16 @@ impl JwtVerifier {
         }
     }
 
-    /// Whether a token of etcd names another revision of the users than the current one. etcd reads no key for a future one, either.
+    /// Whether a token of etcd names another revision of the users than the current one.
+    ///
+    /// etcd refuses reads with a future revision, but not writes. Such a token would outlive later changes, so here it can do neither.
     pub(crate) fn is_outdated(&self, token: &str, worker: &WorkerHandle) -> bool {
         let is_current = |claims: Claims| claims.revision == Some(users::known(worker).etcd_revision());
         matches!(self.rules, Rules::Etcd) && !self.verify(token, unix_ms()).is_ok_and(is_current)
     }
 
     fn verify(&self, token: &str, now_ms: u64) -> Result<Claims, Refusal> {
-        if token.len() > TOKEN_BYTES_MAX {
+        if token.len() > JWT_BYTES_MAX {
             return Err(Refusal::Oversized);
         }
         let trusted = self.current.read().clone();
@@ -177,9 +176,9 @@ fn follow_file(owner: &Weak<JwtVerifier>, file: PathBuf, first_content: Vec<u8>)
             continue;
         }
         last = content.clone();
-        match content.and_then(|content| key_file::public_keys(&content)) {
-            Ok(found) => {
-                *verifier.current.write() = TrustedKeys::new(usable(&file, found));
+        match content.and_then(|content| usable_keys(&file, &content)) {
+            Ok(keys) => {
+                *verifier.current.write() = TrustedKeys::new(keys);
                 log::info!("{}: the new keys for JWTs are in use", file.display());
             }
             Err(reason) => log::warn!("{}: {reason}; keeping the previous keys for JWTs", file.display()),
@@ -187,11 +186,17 @@ fn follow_file(owner: &Weak<JwtVerifier>, file: PathBuf, first_content: Vec<u8>)
     }
 }
 
-fn usable(file: &Path, found: Vec<Result<Key, String>>) -> Vec<Key> {
+/// A file that has only unusable keys counts as malformed, so that a mistake in it locks nobody out.
+fn usable_keys(file: &Path, content: &[u8]) -> Result<Vec<Key>, String> {
+    let found = key_file::public_keys(content)?;
+    if found.iter().all(Result::is_err) {
+        // This returns the first error, or no keys for an empty JWKS.
+        return found.into_iter().collect();
+    }
     let keep = |(number, key): (usize, Result<Key, String>)| {
         key.inspect_err(|reason| log::warn!("{}: key {number} is ignored: {reason}", file.display())).ok()
     };
-    (1..).zip(found).filter_map(keep).collect()
+    Ok((1..).zip(found).filter_map(keep).collect())
 }
 
 fn in_file(file: &Path) -> impl Fn(String) -> String + '_ {

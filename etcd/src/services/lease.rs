@@ -61,10 +61,10 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
         let LeaseTerms { id, ttl, .. } = lease.terms;
         let remaining = leases::time_left(node, id, call.deadline).await?.remaining;
         let mut keys = if request.keys { keys(call, id).await? } else { Vec::new() };
-        let count = keys.len();
-        keys.retain(|key| call.caller.may(&Need::ReadKey(key)));
-        if is_among_users && keys.len() < count {
-            return Err(Error::PERMISSION_DENIED);
+        if is_among_users {
+            keys.iter().try_for_each(|key| call.caller.check(&Need::ReadKey(key)))?;
+        } else {
+            keys.retain(|key| call.caller.may(&Need::ReadKey(key)));
         }
         let keys = keys.into_iter().map(Bytes::from).collect();
         Ok((remaining.as_secs().cast_signed(), ttl.seconds().cast_signed(), keys))

@@ -73,7 +73,9 @@ impl Users {
         self.revision
     }
 
-    /// The revision as etcd counts it: from 1, and without `auth enable`. A JWT that names an earlier one is outdated.
+    /// Returns the revision that etcd's clients see. A JWT that names an earlier one is outdated.
+    ///
+    /// etcd counts from 1, and its `auth enable` outdates no token. So that change is left out while authentication is on.
     pub fn etcd_revision(&self) -> u64 {
         self.revision + 1 - u64::from(self.is_auth_enabled)
     }
