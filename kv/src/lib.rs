@@ -5,6 +5,7 @@ mod author;
 mod backoff;
 pub mod backup;
 mod bad_input;
+pub mod bulk;
 pub mod clock;
 pub mod cluster_secret;
 pub mod command;

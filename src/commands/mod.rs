@@ -3,6 +3,7 @@
 mod access;
 mod arguments;
 mod backup;
+mod batch;
 mod block_on;
 mod client_args;
 mod client_command;

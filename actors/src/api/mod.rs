@@ -16,5 +16,6 @@ pub(crate) mod range_pages;
 pub mod settings;
 pub mod tokens;
 pub(crate) mod transactions;
+pub(crate) mod undo;
 pub mod users;
 pub(crate) mod watch;

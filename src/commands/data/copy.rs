@@ -54,7 +54,11 @@ impl CopyArgs {
 
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.move_keys(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
-        self.finish(cluster, begun, "moved").await?;
+        let missing = self.finish(cluster, begun, "moved").await?;
+        if missing > 0 {
+            let reason = "another client has moved or deleted them meanwhile";
+            return Err(Failure::Other(format!("the target lacks {}: {reason}", count_keys(missing))));
+        }
         // The move is done, so a failure of this read is none of the command.
         if self.prefix && !self.dry_run && has_keys(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
@@ -84,7 +88,8 @@ impl CopyArgs {
         if self.dry_run {
             return self.preview(cluster, verb).await.map(|()| 0);
         }
-        let (mut total, expected) = (CopyReport::default(), copying.keys());
+        let expected = copying.keys();
+        let mut total = CopyReport::default();
         write_parts(copying, verb, &mut total).await.map_err(|error| match total.keys {
             0 => self.explain(error),
             keys => Failure::Other(format!(
@@ -92,7 +97,12 @@ impl CopyArgs {
                 count_keys(keys)
             )),
         })?;
-        let CopyReport { keys, leased, revision, .. } = total;
+        let CopyReport { keys, leased, revision, complete, .. } = total;
+        if !complete {
+            return Err(Failure::Other(format!(
+                "nothing was {verb}, because another client is moving or deleting these keys"
+            )));
+        }
         // Another move has taken the keys of all parts first.
         if keys + leased == 0 {
             return Err(Failure::KeyNotFound(show_key(source)));
@@ -171,6 +181,10 @@ async fn write_parts(mut copying: Copying, verb: &str, total: &mut CopyReport) -
     while let Some(part) = copying.advance().await? {
         progress.inc(part.keys + part.leased);
         *total = CopyReport { keys: total.keys + part.keys, leased: total.leased + part.leased, ..part };
+        // Another move has taken the first keys. If both went on, each would get a part of the folder.
+        if total.keys + total.leased == 0 {
+            break;
+        }
     }
     Ok(())
 }

@@ -4,14 +4,17 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use vaultdb_client::{Cluster, Compare, Item, Keys, Operation, RequestError, Txn};
-use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_client::{Cluster, Item, RequestError};
+use vaultdb_kv::bulk::{batches, Action, Batch, Change, Pass};
+use vaultdb_kv::limits::BATCH_BYTES_MAX;
 use vaultdb_kv::quota::WriteOrder;
+use vaultdb_kv::Key;
 
 use super::difference::{effects, sizes, Effect};
 use super::dry_run::DryRun;
 use super::record::{BadLine, Record};
 use super::upload::{upload, CHUNK_RECORDS_MAX};
+use crate::commands::batch::txn_of;
 use crate::commands::cluster::quota::forecast;
 use crate::failure::Failure;
 
@@ -30,7 +33,8 @@ pub struct Update {
 
 impl Update {
     pub fn read(input: impl Iterator<Item = Result<Record, BadLine>>) -> Result<Self, BadLine> {
-        let (mut records, mut bytes) = (BTreeMap::new(), 0);
+        let mut records = BTreeMap::new();
+        let mut bytes = 0;
         for record in input {
             let record = record?;
             bytes += HELD_BYTES_PER_KEY + record.bytes();
@@ -51,7 +55,8 @@ impl Update {
         self.prunes = true;
         let is_in_input =
             |key: &[u8]| self.records.binary_search_by(|record| record.key.as_bytes().cmp(key)).is_ok();
-        let (mut listing, mut bytes) = (cluster.list_keys(prefix).await?, 0);
+        let mut listing = cluster.list_keys(prefix).await?;
+        let mut bytes = 0;
         while let Some(mut items) = listing.next_page().await? {
             items.retain(|item| item.lease.is_none() && !is_in_input(&item.key));
             bytes += items.iter().map(|item| HELD_BYTES_PER_KEY + item.key.len()).sum::<usize>();
@@ -71,17 +76,23 @@ impl Update {
 
     /// Drops the records that the cluster has already, and returns their number.
     pub async fn drop_equal(&mut self, cluster: &Cluster) -> Result<usize, RequestError> {
-        let (all, mut effects) = (self.records.len(), effects(cluster, &self.records).await?.into_iter());
+        let all = self.records.len();
+        let mut effects = effects(cluster, &self.records).await?.into_iter();
         self.records.retain(|_| effects.next() != Some(Effect::Equal));
         Ok(all - self.records.len())
     }
 
     pub async fn write(&mut self, cluster: &Cluster) -> Result<(), Failure> {
-        let bytes =
-            self.records.iter().map(Record::bytes).chain(self.pruned.iter().map(|item| 2 * item.key.len()));
-        if self.records.len() + self.pruned.len() <= TXN_LIST_MAX && bytes.sum::<usize>() <= ATOMIC_BYTES_MAX
-        {
-            return transact(cluster, &self.records, &self.pruned).await;
+        let deletes: Vec<Change> = self.pruned.iter().map(delete_of).collect::<Result<_, _>>()?;
+        let mut whole = Batch::with_bytes_max(ATOMIC_BYTES_MAX);
+        let fits = self
+            .records
+            .iter()
+            .map(set_of)
+            .chain(deletes.iter().cloned())
+            .all(|change| whole.try_add(&[change]));
+        if fits && !whole.is_oversized() {
+            return transact(cluster, &whole).await;
         }
         let unfinished = |cause: String| Failure::Other(format!("{cause}. Some keys may have been written"));
         let upload_all = async |records: &[Record]| {
@@ -92,8 +103,8 @@ impl Update {
         };
         let early = if self.prunes { self.order_for_quotas(cluster).await? } else { self.records.len() };
         upload_all(&self.records[..early]).await?;
-        for part in self.pruned.chunks(TXN_LIST_MAX) {
-            transact(cluster, &[], part).await.map_err(|error| unfinished(error.to_string()))?;
+        for batch in batches(deletes, ATOMIC_BYTES_MAX) {
+            transact(cluster, &batch).await.map_err(|error| unfinished(error.to_string()))?;
         }
         upload_all(&self.records[early..]).await
     }
@@ -108,7 +119,7 @@ impl Update {
         let mut growing = HashSet::new();
         for ((key, old), new) in keys.iter().zip(sizes(cluster, &keys).await?).zip(new_sizes) {
             forecast.add_write(key, old, new);
-            growing.extend((new > old).then(|| key.to_vec()));
+            growing.extend(Pass::Grow.takes(old, new).then(|| key.to_vec()));
         }
         if forecast.order().map_err(|exceeded| Failure::Other(format!("not applied: {exceeded}")))?
             == WriteOrder::Any
@@ -120,11 +131,17 @@ impl Update {
     }
 }
 
-async fn transact(cluster: &Cluster, records: &[Record], pruned: &[Item]) -> Result<(), Failure> {
-    let when = pruned.iter().map(|item| Compare::revision(Keys::one(&item.key), item.revision)).collect();
-    let sets = records.iter().map(|record| Operation::set(record.key.as_bytes(), &record.value));
-    let then = sets.chain(pruned.iter().map(|item| Operation::delete(Keys::one(&item.key)))).collect();
-    if cluster.txn(&Txn { when, then, otherwise: Vec::new() }).await?.succeeded {
+fn set_of(record: &Record) -> Change {
+    Change { key: record.key.clone(), guard: None, action: Action::Set(record.value.clone()) }
+}
+
+fn delete_of(item: &Item) -> Result<Change, Failure> {
+    let key = Key::new(item.key.clone()).map_err(Failure::other)?;
+    Ok(Change { key, guard: Some(item.revision), action: Action::Delete })
+}
+
+async fn transact(cluster: &Cluster, batch: &Batch) -> Result<(), Failure> {
+    if cluster.txn(&txn_of(batch.changes())).await?.succeeded {
         return Ok(());
     }
     Err(Failure::Other("a key that was to be pruned has just changed: run the command again".into()))

@@ -3,14 +3,14 @@
 //! Invariant: a key is written only while it is as it was listed, and never if it has a lease in one of the two states.
 
 use vaultdb_client::{
-    Cluster, Compare, KeyDiff, Keys, OpResult, Operation, Revisions, Txn, UndoPart, UndoReport, Versioned,
-    WriteError,
+    Cluster, KeyDiff, Keys, OpResult, Operation, Revisions, UndoPart, UndoReport, Versioned, WriteError,
 };
-use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_kv::bulk::{count_writes, Action, Batch, Change, Pass, Progress};
 use vaultdb_kv::quota::WriteOrder;
-use vaultdb_kv::Revision;
+use vaultdb_kv::{Key, Revision};
 
 use super::spool::SortedKeys;
+use crate::commands::batch::txn_of;
 use crate::commands::cluster::quota::forecast;
 use crate::commands::output::show_key;
 use crate::failure::Failure;
@@ -31,36 +31,28 @@ enum Attempt {
 }
 
 impl SavedUndo<'_> {
-    /// Adds what it does to `total`, and calls `tell` after each part.
+    /// Adds what it does to `total`, and calls `tell` after each batch.
     pub async fn apply(
         &self,
         total: &mut UndoReport,
         tell: impl Fn(usize, &UndoPart) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let passes: &[fn(&KeyDiff) -> bool] = match self.choose_order(total).await? {
-            WriteOrder::Any => &[|_| true],
-            WriteOrder::ShrinkFirst => &[|change| !grows(change), grows],
-        };
-        let (mut part, mut part_bytes) = (Vec::new(), 0);
-        for is_in_pass in passes {
-            for change in self.from.changes_to(self.to)? {
-                let change = change?;
-                if change.is_leased() || !is_in_pass(&change) {
+        let mut batch = Batch::default();
+        for pass in Pass::all_for(self.choose_order(total).await?) {
+            for difference in self.from.changes_to(self.to)? {
+                let difference = difference?;
+                if difference.is_leased() || !pass.takes(size(&difference.before), size(&difference.after)) {
                     continue;
                 }
-                // A transaction names the key three times, and may return its old value.
-                let bytes = 3 * change.key.len()
-                    + size(&change.before).unwrap_or(0)
-                    + size(&change.after).unwrap_or(0);
-                if part.len() == TXN_LIST_MAX || part_bytes + bytes > BATCH_BYTES_MAX {
-                    self.write(std::mem::take(&mut part), total, &tell).await?;
-                    part_bytes = 0;
+                // If a guard fails, the transaction reads the keys instead.
+                let read_bytes = difference.key.len() + size(&difference.before).unwrap_or(0);
+                let step = [change_of(difference)?];
+                while !batch.try_add_with(&step, read_bytes) {
+                    self.write(std::mem::take(&mut batch), total, &tell).await?;
                 }
-                part.push(change);
-                part_bytes += bytes;
             }
         }
-        self.write(part, total, &tell).await?;
+        self.write(batch, total, &tell).await?;
         total.complete = true;
         Ok(())
     }
@@ -90,17 +82,18 @@ impl SavedUndo<'_> {
     /// Each turn of the loop writes keys, finds that some need no write, or halves a transaction.
     async fn write(
         &self,
-        mut rest: Vec<KeyDiff>,
+        batch: Batch,
         total: &mut UndoReport,
         tell: &impl Fn(usize, &UndoPart) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        let mut rest = batch.changes().to_vec();
         let mut keys_max = rest.len();
         while !rest.is_empty() {
             let count = keys_max.min(rest.len());
             match self.attempt(&rest[..count]).await {
                 Ok(Attempt::Applied(revision)) => {
-                    let restored = rest.drain(..count).filter(|change| change.after.is_some()).count() as u64;
-                    let part = UndoPart { revision, restored, deleted: count as u64 - restored };
+                    let (restored, deleted) = count_writes(rest.drain(..count).as_slice());
+                    let part = UndoPart { revision, restored, deleted };
                     total.parts.push(part);
                     // The revert also covers what an earlier run has written.
                     let began = if total.already_undone > 0 {
@@ -128,17 +121,10 @@ impl SavedUndo<'_> {
         Ok(())
     }
 
-    async fn attempt(&self, changes: &[KeyDiff]) -> Result<Attempt, WriteError> {
-        let mut txn = Txn::default();
-        for KeyDiff { key, before, after } in changes {
-            txn.when
-                .push(Compare::revision(Keys::one(key), before.as_ref().map_or(0, |state| state.revision)));
-            txn.then.push(match after {
-                Some(state) => Operation::set(key, &state.value),
-                None => Operation::delete(Keys::one(key)),
-            });
-            txn.otherwise.push(Operation::get(Keys::one(key)));
-        }
+    async fn attempt(&self, changes: &[Change]) -> Result<Attempt, WriteError> {
+        let mut txn = txn_of(changes);
+        txn.otherwise =
+            changes.iter().map(|change| Operation::get(Keys::one(change.key.as_bytes()))).collect();
         let answer = self.cluster.txn(&txn).await?;
         let state = |result| match result {
             OpResult::Get { mut items, .. } => items.pop().map(|entry| entry.found),
@@ -153,30 +139,33 @@ impl SavedUndo<'_> {
 
 /// Leaves out the keys that have their saved value by now. Any other change of a key is a conflict.
 fn still_open(
-    changes: impl Iterator<Item = KeyDiff>,
+    changes: impl Iterator<Item = Change>,
     states: Vec<Option<Versioned>>,
-) -> Result<Vec<KeyDiff>, Failure> {
-    let revision = |state: &Option<Versioned>| state.as_ref().map(|state| state.revision);
+) -> Result<Vec<Change>, Failure> {
     let mut open = Vec::new();
     for (change, current) in changes.zip(states) {
-        if revision(&current) == revision(&change.before) {
-            open.push(change);
-        } else if current.as_ref().map(|state| &state.value)
-            != change.after.as_ref().map(|state| &state.value)
-        {
-            let key = show_key(&change.key);
-            return Err(Failure::Other(format!(
-                "not applied: conflict: {key} was changed meanwhile, and keeps that change"
-            )));
+        match change.progress(current.as_ref().map(|current| (current.revision, &current.value))) {
+            Progress::Open => open.push(change),
+            Progress::Done => {}
+            Progress::Conflict => {
+                let key = show_key(change.key.as_bytes());
+                return Err(Failure::Other(format!(
+                    "not applied: conflict: {key} was changed meanwhile, and keeps that change"
+                )));
+            }
         }
     }
     Ok(open)
 }
 
-fn size(state: &Option<Versioned>) -> Option<usize> {
-    state.as_ref().map(|state| state.value.len())
+fn change_of(KeyDiff { key, before, after }: KeyDiff) -> Result<Change, Failure> {
+    Ok(Change {
+        key: Key::new(key).map_err(Failure::other)?,
+        guard: Some(before.map_or(0, |seen| seen.revision)),
+        action: Action::restore(after.map(|saved| saved.value)),
+    })
 }
 
-fn grows(change: &KeyDiff) -> bool {
-    size(&change.after) > size(&change.before)
+fn size(state: &Option<Versioned>) -> Option<usize> {
+    state.as_ref().map(|state| state.value.len())
 }

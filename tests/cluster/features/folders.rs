@@ -52,6 +52,18 @@ async fn a_move_loses_no_increment_although_the_leader_dies() {
 }
 
 #[test]
+fn of_two_moves_of_one_folder_at_most_one_succeeds() {
+    let cluster = Cluster::start(1);
+    import(&cluster, "--flatten --add-prefix a/", &zeros(5 * COUNTERS));
+    let moves =
+        ["b/", "c/"].map(|target| client(&cluster, &["mv", "--prefix", "a/", target]).spawn().unwrap());
+    let outputs = moves.map(|running| running.wait_with_output().unwrap());
+    assert!(outputs.iter().any(|output| !output.status.success()), "{outputs:?}");
+    let (_, all) = cluster.list(0, "linearizable");
+    assert_eq!(all.keys().filter(|key| !key.starts_with("a/")).count(), 5 * COUNTERS);
+}
+
+#[test]
 fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
     let cluster =
         Cluster::start_plan(&Plan { flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(1) });

@@ -235,3 +235,44 @@ fn a_part_with_only_leased_keys_is_remembered_but_a_dry_run_is_not() {
         server.delete("/v1/kv/b/1").ok();
     }
 }
+
+#[test]
+fn a_repeated_part_counts_the_keys_that_it_took_from_a_revision_that_is_compacted_by_now() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 200);
+    let first = server.post("/v1/copy?prefix=a/&to=b/", "").ok();
+    server.delete("/v1/kv?prefix=a/0015").ok();
+    let created_again = server.put("/v1/kv/a/00150", "new").ok();
+    let last = next(&server, &first);
+    server.post("/v1/compact", json!({"revision": created_again["revision"]}).to_string()).ok();
+    assert_eq!((&next(&server, &first), &last["keys"]), (&last, &json!(72)));
+}
+
+#[test]
+fn a_repeated_part_counts_the_keys_whose_large_targets_it_has_replaced() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 12);
+    for number in 0..12 {
+        server.put(&format!("/v1/kv/b/{number:05}"), vec![0; VALUE_BYTES_MAX_DEFAULT]).ok();
+    }
+    for route in ["copy?prefix=b/&to=c/", "move?prefix=b/&to=c/", "copy?prefix=a/&to=c/"] {
+        let mut report = server.post(&format!("/v1/{route}&overwrite=true&dry_run=true"), "").ok();
+        while report["complete"] == false {
+            let applied = next(&server, &report);
+            assert_eq!(next(&server, &report), applied, "{route}");
+            report = applied;
+        }
+    }
+}
+
+#[test]
+fn a_move_does_not_lack_a_key_whose_lease_has_ended_meanwhile() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 2);
+    let leased = server.put("/v1/kv/a/lock?ttl=1h", "").ok();
+    let checked = server.post("/v1/move?prefix=a/&to=b/&dry_run=true", "").ok();
+    server.delete(&format!("/v1/leases/{}", leased["lease"].as_str().unwrap())).ok();
+    for report in [(); 2].map(|()| next(&server, &checked)) {
+        assert_eq!(json!([checked["keys"], report["keys"], report["leased"]]), json!([3, 2, 1]));
+    }
+}

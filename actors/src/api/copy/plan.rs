@@ -5,12 +5,11 @@
 //!
 //! Invariant: no write after that revision is overwritten or dropped.
 
-use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
-use vaultdb_kv::transaction::{Compare, Operation, Txn};
-use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, KeySet, Revision, Versioned};
+use vaultdb_kv::bulk::{Action, Batch, Change, STEPS_MAX};
+use vaultdb_kv::transaction::Txn;
+use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, Revision, Versioned};
 use vaultdb_storage::{History, ReadFailure};
 
-pub(super) const PART_KEYS_MAX: usize = TXN_LIST_MAX;
 /// This many keys at the target are checked before the first part, so that most conflicts leave nothing half done.
 const CHECKED_TARGETS_MAX: usize = 10_000;
 
@@ -50,7 +49,11 @@ impl CopyOrder {
         self.after.is_some() || self.is_move
     }
 
-    fn remaining(&self) -> KeyBounds {
+    pub(super) fn is_of_one_key(&self) -> bool {
+        self.source == KeyBounds::only(&self.source.lower)
+    }
+
+    pub(super) fn remaining(&self) -> KeyBounds {
         self.after.as_ref().map_or_else(|| self.source.clone(), |last| self.source.after(last))
     }
 }
@@ -93,52 +96,6 @@ pub(super) fn plan_part(
     }
 }
 
-/// Returns the report of a part that has led from the state at `before` to that at `revision`. They are equal if it wrote nothing.
-pub(super) fn recall_part(
-    history: &History<'_>,
-    order: &CopyOrder,
-    before: Revision,
-    revision: Revision,
-) -> Result<Result<CopiedPart, CopyObstacle>, ReadFailure> {
-    let CopyOrder { source, target, is_move, .. } = order;
-    let began_at = order.revision.map_or(before, |given| given.min(before));
-    let mut part = CopiedPart { began_at, revision, ..CopiedPart::default() };
-    if *source == KeyBounds::only(&source.lower) {
-        let key = Key::new(source.lower.clone()).expect("it was given as a key");
-        let taken_at = if *is_move { before } else { began_at };
-        let is_leased =
-            before == revision && history.key_at(&key, taken_at)?.is_some_and(|found| found.lease.is_some());
-        return Ok(Ok(CopiedPart { keys: (!is_leased).into(), leased: is_leased.into(), ..part }));
-    }
-    // A part need not write a target that has its value already, but a move always deletes the source.
-    let written = if *is_move { source } else { target };
-    let (changes, _) = history.diff(&KeySet::Range(written.clone()), before, revision, PART_KEYS_MAX)?;
-    let mut last = changes.last().and_then(|change| renamed(&change.key, written, source));
-    let listed_at = if began_at < history.span().oldest { history.span().current } else { began_at };
-    let taken_at = if *is_move || listed_at != began_at { before } else { began_at };
-    for key in first_keys(history, &order.remaining(), taken_at)?.into_iter().take(PART_KEYS_MAX) {
-        let Some(found) = history.key_at(&key, taken_at)? else { continue };
-        // After its last write, the part has covered the keys that needed none.
-        if last.as_ref().is_none_or(|last| key > *last) {
-            let Some(new_key) = renamed(&key, source, target) else { break };
-            let has_copy = history.key_at(&new_key, revision)?.is_some_and(|copy| copy.value == found.value);
-            if found.lease.is_none() && (*is_move || !has_copy) {
-                break;
-            }
-            last = Some(key);
-        }
-        *(if found.lease.is_some() { &mut part.leased } else { &mut part.keys }) +=
-            u64::from(found.created <= began_at);
-    }
-    // Without a last key, the part wrote nothing, and its source changed before it was applied.
-    let Some(last) = last else { return Ok(Err(CopyObstacle::Contended)) };
-    if *is_move {
-        part.keys = changes.len() as u64;
-    }
-    let is_complete = first_keys(history, &source.after(&last), listed_at)?.is_empty();
-    Ok(Ok(CopiedPart { next: (!is_complete).then_some(last), ..part }))
-}
-
 enum Stop {
     Read(ReadFailure),
     Obstacle(CopyObstacle),
@@ -169,7 +126,7 @@ enum Step {
         is_new: bool,
     },
     Write {
-        write: Txn,
+        changes: Vec<Change>,
         is_new: bool,
     },
 }
@@ -212,13 +169,12 @@ impl<'a> Planner<'a> {
     /// Takes as many of the keys as fit into one transaction.
     fn fill(&self, keys: Vec<Key>) -> Result<(Txn, CopiedPart), Stop> {
         let mut part = CopiedPart { began_at: self.began_at, ..CopiedPart::default() };
-        let (mut txn, mut bytes, mut last) = (Txn::default(), 0, None);
-        for (index, key) in keys.into_iter().enumerate() {
+        let mut batch = Batch::default();
+        let mut last = None;
+        for key in keys {
             let step = self.step(&key)?;
-            if let Step::Write { write, .. } = &step {
-                bytes += write.payload_bytes();
-            }
-            if index == PART_KEYS_MAX || (index > 0 && bytes > BATCH_BYTES_MAX) {
+            let changes = if let Step::Write { changes, .. } = &step { &changes[..] } else { &[] };
+            if !batch.try_add(changes) {
                 part.next = last;
                 break;
             }
@@ -227,15 +183,11 @@ impl<'a> Planner<'a> {
                     part.keys += u64::from(has_arrived && self.order.may_be_repeated)
                 }
                 Step::Leased { is_new } => part.leased += u64::from(!is_new),
-                Step::Write { write, is_new } => {
-                    part.keys += u64::from(!is_new);
-                    txn.compare.extend(write.compare);
-                    txn.success.extend(write.success);
-                }
+                Step::Write { is_new, .. } => part.keys += u64::from(!is_new),
             }
             last = Some(key);
         }
-        Ok((txn, part))
+        Ok((batch.into_txn(), part))
     }
 
     fn step(&self, key: &Key) -> Result<Step, Stop> {
@@ -245,29 +197,35 @@ impl<'a> Planner<'a> {
         let existing = self.history.key_at(&new_key, self.now)?;
         let found = self.history.key_at(key, if *is_move { self.now } else { self.listed_at })?;
         let Some(found) = found.filter(|found| !is_move || found.created <= self.began_at) else {
+            // A key whose lease has ended meanwhile would have stayed anyway, so the folder does not lack it.
+            if !self.order.is_of_one_key() && self.was_leased(key)? {
+                return Ok(Step::Leased { is_new: false });
+            }
             return Ok(Step::Gone { has_arrived: existing.is_some_and(|new| new.revision > self.began_at) });
         };
         let is_new = found.created > self.began_at;
         if found.lease.is_some() {
             return Ok(Step::Leased { is_new });
         }
-        let mut txn =
-            Txn { compare: vec![Compare::unchanged(new_key.clone(), existing.as_ref())], ..Txn::default() };
-        if self.needs_write(&new_key, existing, &found).map_err(Stop::Obstacle)? {
-            txn.success.push(Operation::set(new_key, found.value.clone()));
-        }
+        let needs_write = self.needs_write(&new_key, existing.as_ref(), &found).map_err(Stop::Obstacle)?;
+        let action = if needs_write { Action::Set(found.value.clone()) } else { Action::Keep };
+        let mut changes = vec![Change::guarded(new_key, existing.as_ref(), action)];
         if *is_move {
-            txn.compare.push(Compare::unchanged(key.clone(), Some(&found)));
-            txn.success.push(Operation::delete(KeySet::One(key.clone())));
+            changes.push(Change::guarded(key.clone(), Some(&found), Action::Delete));
         }
-        Ok(Step::Write { write: txn, is_new })
+        Ok(Step::Write { changes, is_new })
+    }
+
+    fn was_leased(&self, key: &Key) -> Result<bool, ReadFailure> {
+        let listed = self.history.key_at(key, self.listed_at)?;
+        Ok(listed.is_some_and(|listed| listed.lease.is_some() && listed.created <= self.began_at))
     }
 
     /// A target with the same value is no conflict. So the same order goes on where an interrupted one has stopped.
     fn needs_write(
         &self,
         key: &Key,
-        existing: Option<Versioned>,
+        existing: Option<&Versioned>,
         new: &Versioned,
     ) -> Result<bool, CopyObstacle> {
         match existing {
@@ -282,7 +240,7 @@ impl<'a> Planner<'a> {
     fn check_targets(&self) -> Result<(), Stop> {
         let CopyOrder { source, target, .. } = self.order;
         let mut unchecked = target.clone();
-        for _ in 0..CHECKED_TARGETS_MAX.div_ceil(PART_KEYS_MAX) {
+        for _ in 0..CHECKED_TARGETS_MAX.div_ceil(STEPS_MAX) {
             let keys = first_keys(self.history, &unchecked, self.now)?;
             let Some(last) = keys.last() else { break };
             unchecked = unchecked.after(last);
@@ -295,7 +253,7 @@ impl<'a> Planner<'a> {
 }
 
 /// Returns up to one key more than a part takes.
-fn first_keys(
+pub(super) fn first_keys(
     history: &History<'_>,
     bounds: &KeyBounds,
     revision: Revision,
@@ -303,11 +261,11 @@ fn first_keys(
     let mut keys = Vec::new();
     history.scan(bounds, revision, false, |stored| {
         keys.push(Key::new(stored.item().key.to_vec()).expect("it is stored"));
-        Ok(keys.len() <= PART_KEYS_MAX)
+        Ok(keys.len() <= STEPS_MAX)
     })?;
     Ok(keys)
 }
 
-fn renamed(key: &Key, from: &KeyBounds, to: &KeyBounds) -> Option<Key> {
+pub(super) fn renamed(key: &Key, from: &KeyBounds, to: &KeyBounds) -> Option<Key> {
     Key::new([&to.lower[..], key.as_bytes().strip_prefix(&from.lower[..])?].concat()).ok()
 }

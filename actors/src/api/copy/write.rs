@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::transaction::{Operation, Txn};
 use vaultdb_kv::{
     version, ApplyResult, Consistency, IdempotencyKey, Key, KeySet, Limits, Overload, ReadError, Refusal,
@@ -12,7 +13,8 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::History;
 
-use super::plan::{plan_part, recall_part, CopiedPart, CopyObstacle, CopyOrder, PART_KEYS_MAX};
+use super::plan::{plan_part, CopiedPart, CopyObstacle, CopyOrder};
+use super::recall::recall_part;
 use crate::api::tokens;
 use crate::api::transactions::{read_history, transact, TxnOptions};
 use crate::handle::WorkerHandle;
@@ -32,7 +34,7 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
         tokens::require_version(worker.state(), ("copies and moves", version::LONG_TXNS), deadline);
     required.await.map_err(TxnError::from)?;
     // A move compares and writes two keys for each one.
-    let limits = Limits { txn_list_max: 2 * PART_KEYS_MAX, ..limits };
+    let limits = Limits { txn_list_max: 2 * STEPS_MAX, ..limits };
     let request = order.idempotency_key();
     for _ in 0..PART_ATTEMPTS_MAX {
         let wanted = order.clone();
