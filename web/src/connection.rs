@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     stream: Box<dyn Transport>,
     /// Whether data was received since the last was sent.
     is_asked: bool,
-    /// Runs once the client has closed its sending side before it had an answer.
+    /// Runs once the client has closed its sending side before the end of a response.
     half_closed: Timer,
     /// Whether the last write or flush has to wait for the client.
     is_blocked: bool,
@@ -141,7 +141,7 @@ impl Connection {
                 // At the regular end, actix-http would wait until it has an answer.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
-        } else if self.is_asked {
+        } else if self.is_asked || !self.pipeline.is_idle() {
             // The last bytes may be a request, or only the rest of a refused body. That is known once actix-http has decoded them.
             self.half_closed = Some(Box::pin(sleep(HALF_CLOSED_WAIT)));
             cx.waker().wake_by_ref();

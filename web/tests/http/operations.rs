@@ -172,6 +172,20 @@ fn half_closed_clients_are_answered() {
     }
 }
 
+#[test]
+fn a_watch_ends_when_its_client_closes_the_sending_side() {
+    let server =
+        TestServer::with(|options, _| options.event_heartbeat = Duration::from_secs(3_600)).upgraded();
+    let mut stream = std::net::TcpStream::connect(server.addr).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    std::io::Write::write_all(&mut stream, b"GET /v1/watch?prefix=a HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        .unwrap();
+    // The response has begun before the client closes.
+    stream.peek(&mut [0]).unwrap();
+    stream.shutdown(std::net::Shutdown::Write).unwrap();
+    assert!(std::io::read_to_string(stream).unwrap().starts_with("HTTP/1.1 200"));
+}
+
 /// A graceful stop answers requests in flight and accepts no new ones.
 #[test]
 fn graceful_stop_drains() {
