@@ -167,4 +167,7 @@ export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
 check_step_names "tier_${TIER/-/_}"
 # The step `programs` cannot ask for a password, and STEPS may leave it out.
 if [[ "$TIER" != test && (-t 0 || -n "${STEPS:-}") ]]; then scripts/install-deps.sh "--$TIER" || true; fi
-run_steps "tier_${TIER/-/_}" "$TEST_TARGET/test-results/$TIER"
+# A commit does not describe uncommitted changes or a binary from elsewhere, so such a run is not remembered.
+version=
+if [[ "$TIER" == release-check && -z "$GIVEN_BINARY" && -z "$(git status --porcelain 2>&1)" ]]; then version="$(git rev-parse HEAD)"; fi
+run_steps "tier_${TIER/-/_}" "$TEST_TARGET/test-results/$TIER" "$version"

@@ -6,7 +6,9 @@ CLEANUP_SECONDS_MAX=60
 
 # always NAME MINUTES COMMAND...: the command may be a function. `timeout` signals its whole process group.
 always() {
-    local name="$1" minutes="$2" began=$SECONDS status=0
+    local name="$1" minutes="$2" began=$SECONDS status=0 skips_before
+    skips_before="$(wc -l <"$SKIPPED_TESTS")"
+    rm -f "$PASSED/$name"
     printf '\n== %s\n' "$name"
     # It runs in the background because bash handles a signal during `wait`, but not during a command.
     TEST_STEP="$name" timeout --signal INT --kill-after "$CLEANUP_SECONDS_MAX" "${minutes}m" \
@@ -14,7 +16,11 @@ always() {
     wait $! || status=$?
     printf '%5d s  %s\n' $((SECONDS - began)) "$name" >>"$RESULTS/durations"
     case "$status" in
-    0) return ;;
+    0)
+        # A step that has skipped a test must run again, or the next report would not name the skip.
+        if [ "$(wc -l <"$SKIPPED_TESTS")" = "$skips_before" ]; then touch "$PASSED/$name"; fi
+        return
+        ;;
     124) echo "$name: timed out after $minutes minutes" >>"$RESULTS/failed" ;;
     *) echo "$name: exit code $status" >>"$RESULTS/failed" ;;
     esac
@@ -22,8 +28,13 @@ always() {
     grep -a -A 12 "^thread .* panicked at" "$RESULTS/$name.log" >>"$RESULTS/panics" || true
 }
 
+# A step that STEPS names runs even if it has passed before.
 step() {
-    if [[ -z "${STEPS:-}" || " $STEPS " == *[[:space:]]"$1"[[:space:]]* ]]; then always "$@"; fi
+    if [[ -z "${STEPS:-}" && -e "$PASSED/$1" ]]; then
+        printf '%7s  %s\n' earlier "$1" >>"$RESULTS/durations"
+    elif [[ -z "${STEPS:-}" || " $STEPS " == *[[:space:]]"$1"[[:space:]]* ]]; then
+        always "$@"
+    fi
 }
 
 beside() {
@@ -86,17 +97,22 @@ report() {
     echo "all passed"
 }
 
-# run_steps FUNCTION DIRECTORY: the directory gets the log of each step.
+# run_steps FUNCTION DIRECTORY [VERSION]: the directory gets the log of each step. With a version of the source, the run continues an
+# earlier one of that version that was interrupted or has failed.
 run_steps() {
     RESULTS="$2"
     background=()
     # Each test that cannot run here appends a line "NAME: REASON" to this file.
     export SKIPPED_TESTS="$RESULTS/skipped"
     rm -rf "$RESULTS"
-    mkdir -p "$RESULTS"
+    PASSED="$RESULTS/passed"
+    if [ -n "${3:-}" ]; then PASSED="$RESULTS.passed/$3"; fi
+    mkdir -p "$RESULTS" "$PASSED"
     touch "$SKIPPED_TESTS" "$RESULTS/panics" "$RESULTS/failed"
     trap 'stop_steps; report_failures; exit 130' INT TERM HUP
     "$1"
     collect
     report
+    # The next run has new seeds, so it begins anew.
+    if [ -z "${STEPS:-}" ]; then rm -r "$PASSED"; fi
 }

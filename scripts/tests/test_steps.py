@@ -17,7 +17,7 @@ def run(steps, **variables):
         fails_midway() {{ false; true; }}
         tier() {{ {steps}; }}
         check_step_names tier
-        run_steps tier "$0/results"
+        run_steps tier "${{FOLDER:-$0}}/results" "${{VERSION:-}}"
     """
     with tempfile.TemporaryDirectory() as folder:
         return subprocess.run(
@@ -55,3 +55,14 @@ class Steps(unittest.TestCase):
             result = run("step pods 1 skip 'no root'", **variables)
             self.assertEqual(result.returncode, code, variables)
             self.assertIn("skipped: pods: no root", result.stdout)
+
+    def test_a_run_continues_with_the_steps_that_have_not_passed_on_this_version(self):
+        with tempfile.TemporaryDirectory() as folder:
+            def started(last, version, **variables):
+                steps = f"always a 1 true; step b 1 true; step c 1 skip why; step d 1 {last}"
+                lines = run(steps, FOLDER=folder, VERSION=version, **variables).stdout.splitlines()
+                return "".join(line[3:] for line in lines if line.startswith("== "))
+
+            self.assertEqual([started("false", version) for version in ("1", "1", "2", "", "")], ["abcd", "acd", "abcd", "abcd", "abcd"])
+            self.assertEqual(started("false", "1", STEPS="b"), "ab")
+            self.assertEqual([started("true", "1") for _ in range(2)], ["acd", "abcd"])
