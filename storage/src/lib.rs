@@ -58,4 +58,4 @@ pub use wal::end_mark::END_MARK;
 pub use wal::memory_log::MemLog;
 pub use wal::options::LogOptions;
 pub use wal::recover::{IntactLog, LogReport};
-pub use wal::{log_store as log, sim_disk};
+pub use wal::{fuzzing, log_store as log, sim_disk};

@@ -15,6 +15,7 @@ pub(crate) mod disk_log;
 pub(crate) mod end_mark;
 mod entry_index;
 mod entry_reader;
+pub mod fuzzing;
 pub mod log_store;
 pub(crate) mod memory_log;
 pub(crate) mod options;

@@ -33,7 +33,7 @@ const KIND_PURGE: u8 = 6;
 
 /// Everything in the log besides the entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct LogState {
+pub struct LogState {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     pub last: Option<LogId>,
@@ -50,7 +50,7 @@ impl LogState {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Record<'a> {
+pub enum Record<'a> {
     /// The first record of each segment: the state before it, so that earlier segments can be deleted.
     State(LogState),
     Entry(LogId, &'a [u8]),
@@ -61,7 +61,7 @@ pub(crate) enum Record<'a> {
     Purge(LogId),
 }
 
-pub(crate) fn put(out: &mut Vec<u8>, record: &Record<'_>) {
+pub fn put(out: &mut Vec<u8>, record: &Record<'_>) {
     let at = begin(out);
     let kind = match record {
         Record::State(state) => {

@@ -11,7 +11,7 @@ fn vote_may_follow(vote: Vote, next: Vote) -> bool {
     next.term > vote.term || next == vote || (next.term == vote.term && is_winner)
 }
 
-pub(crate) fn check_vote(saved: Option<Vote>, next: Vote) -> io::Result<()> {
+pub fn check_vote(saved: Option<Vote>, next: Vote) -> io::Result<()> {
     match saved {
         Some(saved) if !vote_may_follow(saved, next) => {
             Err(refused(format!("vote {next:?} does not follow {saved:?}")))

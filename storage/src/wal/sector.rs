@@ -12,7 +12,7 @@
 //! missing. A sector with a marker was therefore written completely, and if its checksum does not match, it is damaged.
 
 /// The smallest logical sector of any disk.
-pub(crate) const SECTOR_BYTES: usize = 512;
+pub const SECTOR_BYTES: usize = 512;
 /// The part of a sector that holds records.
 pub(crate) const PAYLOAD_BYTES: usize = CRC_AT - PAYLOAD_AT;
 
@@ -44,12 +44,12 @@ pub(crate) struct ValidSector<'a> {
     pub payload: &'a [u8],
 }
 
-pub(crate) fn sectors_for(payload_bytes: usize) -> u64 {
+pub fn sectors_for(payload_bytes: usize) -> u64 {
     payload_bytes.div_ceil(PAYLOAD_BYTES) as u64
 }
 
 /// Replaces the content of `out` with the sectors of a batch, to be written to `segment` from sector `at` on.
-pub(crate) fn frame(out: &mut Vec<u8>, segment: u64, at: u64, batch: u64, payload: &[u8]) {
+pub fn frame(out: &mut Vec<u8>, segment: u64, at: u64, batch: u64, payload: &[u8]) {
     out.resize(payload.len().div_ceil(PAYLOAD_BYTES) * SECTOR_BYTES, 0);
     frame_part(out, 0, segment, at, batch, payload);
 }

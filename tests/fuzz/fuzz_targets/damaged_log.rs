@@ -1,12 +1,11 @@
 //! Damages a valid log once and checks that recovery reports it or finds every entry. Only the last batch may be missing,
 //! if the damage looks like an interrupted write.
 
-use crate::wal::record::{self, LogState, Record};
-use crate::wal::sector::{self, SECTOR_BYTES};
+use vaultdb_storage::fuzzing::{check_vote, frame, put_record, sectors_for, LogState, Record, SECTOR_BYTES};
+use vaultdb_storage::sim_disk::Image;
+use vaultdb_storage::{LogId, Vote};
+
 use crate::input::{name, Input};
-use crate::wal::rules;
-use crate::wal::sim_disk::Image;
-use crate::types::{LogId, Vote};
 use crate::Blob;
 
 const SEGMENT_BYTES: usize = 4096;
@@ -33,14 +32,14 @@ impl Log {
             0..=3 => {
                 let id = LogId { term: term + u64::from(argument % 5 == 4), index: next };
                 let blob = Blob(vec![argument; usize::from(input.byte()) * 5]);
-                record::put(&mut self.payload, &Record::Entry(id, &blob.0));
+                put_record(&mut self.payload, &Record::Entry(id, &blob.0));
                 self.entries.push((id, blob));
                 self.state.last = Some(id);
             }
             4 => {
                 let vote = Vote { term: u64::from(argument), node_id: 1, committed: argument & 1 == 1 };
-                if rules::check_vote(self.state.vote, vote).is_ok() {
-                    record::put(&mut self.payload, &Record::Vote(vote));
+                if check_vote(self.state.vote, vote).is_ok() {
+                    put_record(&mut self.payload, &Record::Vote(vote));
                     self.state.vote = Some(vote);
                 }
             }
@@ -50,7 +49,7 @@ impl Log {
                 if let Some(id) =
                     held.filter(|id| self.state.committed.is_none_or(|saved| id.index > saved.index))
                 {
-                    record::put(&mut self.payload, &Record::Committed(id));
+                    put_record(&mut self.payload, &Record::Committed(id));
                     self.state.committed = Some(id);
                 }
             }
@@ -60,7 +59,7 @@ impl Log {
                 if let Some(keep) =
                     held.filter(|id| self.state.committed.is_none_or(|saved| id.index >= saved.index))
                 {
-                    record::put(&mut self.payload, &Record::Truncate(Some(keep)));
+                    put_record(&mut self.payload, &Record::Truncate(Some(keep)));
                     self.entries.retain(|(id, _)| id.index <= keep.index);
                     self.state.last = Some(keep);
                 }
@@ -72,7 +71,7 @@ impl Log {
                 if self.state.purged.map_or(index > 0, |purged| index > purged.index)
                     && (held.is_some() || index >= next)
                 {
-                    record::put(&mut self.payload, &Record::Purge(upto));
+                    put_record(&mut self.payload, &Record::Purge(upto));
                     self.entries.retain(|(id, _)| id.index > index);
                     self.state.purged = Some(upto);
                     if self.state.last.is_none_or(|last| last.index <= index) {
@@ -87,18 +86,18 @@ impl Log {
         if self.payload.is_empty() {
             return;
         }
-        let sectors = sector::sectors_for(self.payload.len()) as usize;
+        let sectors = sectors_for(self.payload.len()) as usize;
         if !self.content.is_empty() && self.content.len() + sectors * SECTOR_BYTES > SEGMENT_BYTES {
             self.close_segment();
         }
         if self.content.is_empty() {
             let mut state = Vec::new();
-            record::put(&mut state, &Record::State(self.durable));
+            put_record(&mut state, &Record::State(self.durable));
             self.payload.splice(0..0, state);
         }
         let at = self.content.len();
         let mut framed = Vec::new();
-        sector::frame(&mut framed, self.segment, (at / SECTOR_BYTES) as u64, self.batch, &self.payload);
+        frame(&mut framed, self.segment, (at / SECTOR_BYTES) as u64, self.batch, &self.payload);
         self.content.extend_from_slice(&framed);
         self.last_batch = at..self.content.len();
         self.payload.clear();

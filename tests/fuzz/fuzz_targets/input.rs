@@ -1,9 +1,8 @@
 //! Turns the fuzzer's bytes into choices and log files.
 
-use crate::wal::record::{self, LogState, Record};
-use crate::wal::sector;
-use crate::wal::sim_disk::Image;
-use crate::types::{LogId, Vote};
+use vaultdb_storage::fuzzing::{frame, put_record, LogState, Record, SECTOR_BYTES};
+use vaultdb_storage::sim_disk::Image;
+use vaultdb_storage::{LogId, Vote};
 
 pub struct Input<'a>(pub &'a [u8]);
 
@@ -83,16 +82,16 @@ impl<'a> Input<'a> {
                         last: self.optional(),
                         committed: self.optional(),
                     };
-                    record::put(&mut payload, &Record::State(state));
+                    put_record(&mut payload, &Record::State(state));
                 }
                 1 | 2 => {
                     let (id, length) = (self.id(), usize::from(self.byte()) * 4);
-                    record::put(&mut payload, &Record::Entry(id, self.take(length)));
+                    put_record(&mut payload, &Record::Entry(id, self.take(length)));
                 }
-                3 => record::put(&mut payload, &Record::Vote(self.vote())),
-                4 => record::put(&mut payload, &Record::Committed(self.id())),
-                5 => record::put(&mut payload, &Record::Truncate(self.optional())),
-                6 => record::put(&mut payload, &Record::Purge(self.id())),
+                3 => put_record(&mut payload, &Record::Vote(self.vote())),
+                4 => put_record(&mut payload, &Record::Committed(self.id())),
+                5 => put_record(&mut payload, &Record::Truncate(self.optional())),
+                6 => put_record(&mut payload, &Record::Purge(self.id())),
                 7 => {
                     let length = usize::from(self.byte());
                     payload.extend_from_slice(self.take(length));
@@ -103,9 +102,9 @@ impl<'a> Input<'a> {
                 }
                 9 => content.resize(content.len() + usize::from(self.short() % 1024), 0),
                 _ => {
-                    let at = (content.len() / sector::SECTOR_BYTES) as u64;
-                    content.resize(at as usize * sector::SECTOR_BYTES, 0);
-                    sector::frame(&mut framed, segment, at, batch, &payload);
+                    let at = (content.len() / SECTOR_BYTES) as u64;
+                    content.resize(at as usize * SECTOR_BYTES, 0);
+                    frame(&mut framed, segment, at, batch, &payload);
                     content.extend_from_slice(&framed);
                     payload.clear();
                     batch = batch.wrapping_add(u64::from(self.byte() % 16 != 15));

@@ -3,34 +3,17 @@
 //! The first byte selects one of three kinds of input: raw files; arbitrary records in sectors with valid checksums, which
 //! no fuzzer would guess; and a valid log with one damage, which recovery must report or tolerate without loss.
 #![no_main]
-#![allow(dead_code)]
 
-#[path = "../../../storage/src/durable_fs.rs"]
-mod durable_fs;
-#[path = "../../../storage/src/disk_space.rs"]
-mod disk_space;
-#[path = "../../../storage/src/page_cache.rs"]
-mod page_cache;
-mod error;
-mod input;
 mod damaged_log;
-#[path = "../../../storage/src/types.rs"]
-mod types;
-#[path = "../../../storage/src/wal/mod.rs"]
-mod wal;
-#[path = "../../../storage/src/worker.rs"]
-mod worker;
+mod input;
 
 use libfuzzer_sys::fuzz_target;
+use vaultdb_storage::fuzzing::{recover, Content};
+use vaultdb_storage::log::Payload;
+use vaultdb_storage::sim_disk::{Image, SimDisk};
+use vaultdb_storage::StorageError;
 
-use crate::error::StorageError;
 use crate::input::Input;
-use crate::types::LogId;
-use crate::wal::log_store::Payload;
-use crate::wal::options::LogOptions;
-use crate::wal::record::LogState;
-use crate::wal::recover::{recover, Known};
-use crate::wal::sim_disk::{Image, SimDisk};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Blob(Vec<u8>);
@@ -50,18 +33,11 @@ impl Payload for Blob {
 }
 
 /// The recovered log, or `None` if it is corrupt.
-fn open(image: &Image) -> Option<(LogState, Vec<(LogId, Blob)>)> {
-    let once = |disk: &SimDisk| {
-        let options = LogOptions { segment_bytes: 4096, cache_bytes: usize::MAX, ..LogOptions::default() };
-        match recover::<Blob>(disk, &options, Known::default()) {
-            Ok(found) => {
-                let mut entries = Vec::new();
-                found.tail.copy(0..u64::MAX, usize::MAX, &mut entries);
-                Some((found.tail.state, entries))
-            }
-            Err(StorageError::Corrupt { .. } | StorageError::UnknownFormat { .. }) => None,
-            Err(StorageError::Io { source, .. }) => panic!("the simulated disk does not fail: {source}"),
-        }
+fn open(image: &Image) -> Option<Content<Blob>> {
+    let once = |disk: &SimDisk| match recover::<Blob>(disk, 4096) {
+        Ok(found) => Some(found),
+        Err(StorageError::Corrupt { .. } | StorageError::UnknownFormat { .. }) => None,
+        Err(other) => panic!("the simulated disk does not fail: {other}"),
     };
     let disk = SimDisk::with(image);
     let found = once(&disk)?;
