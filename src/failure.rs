@@ -85,8 +85,7 @@ impl From<WriteError> for Failure {
 fn advice(error: &RequestError) -> &'static str {
     match error.failures.last().map(|failure| &failure.kind) {
         Some(ErrorKind::Status { status: 401, .. }) => ". Give valid credentials with --token-file, --token, VAULTDB_TOKEN, --user or --client-cert",
-        // The public error type of the client has only a text for a failed TLS handshake.
-        Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
+        Some(kind) if kind.tls_failure().is_some() => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {
             ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS. \
              In etcd mode, it needs VAULTDB_HADDR=localhost:11000"

@@ -7,27 +7,19 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write;
 use std::{panic, thread};
 
+use vaultdb_kv::vital_thread;
+
 use crate::failure::Failure;
 use crate::stderr_queue::{self, QueuedStderr};
-
-const VITAL_THREADS: [&str; 8] = [
-    "raft",
-    "blocking-raft",
-    "log-writer",
-    "log-files",
-    "log-purge",
-    "log-mark",
-    "store-writer",
-    "store-stats",
-];
 
 pub fn exit_on_fatal_panics() {
     let report_only = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
-        let thread = thread::current();
-        let Some(name) = thread.name().filter(|name| VITAL_THREADS.contains(name)) else {
+        if !vital_thread::is_current() {
             return report_only(panic);
-        };
+        }
+        let thread = thread::current();
+        let name = thread.name().unwrap_or_default();
         // The default hook writes to stderr directly, so a reader that has stalled would keep the process alive.
         let code = Failure::Fatal(format!("the thread {name} {panic}").replace('\n', " ")).report();
         let backtrace = Backtrace::capture();

@@ -6,10 +6,10 @@ use std::{fmt, io};
 use hyper_util::client::legacy;
 use serde::Deserialize;
 
+use crate::tls_failure::TlsFailure;
+
 /// Most of an answer that an error text repeats if it is not a problem document, in characters.
 const TEXT_CHARS_MAX: usize = 300;
-/// It stands for a variant, which [`ErrorKind`] cannot get because programs match on all of them.
-const OTHER_SECRET: &str = "its certificate is not from the expected CA: it has another cluster secret";
 
 /// Why a write to a [`crate::Cluster`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -96,10 +96,16 @@ struct Problem {
 }
 
 impl ErrorKind {
+    #[doc(hidden)]
+    pub fn tls_failure(&self) -> Option<TlsFailure> {
+        let ErrorKind::Unreachable(reason) = self else { return None };
+        TlsFailure::decode(reason)
+    }
+
     /// Whether the node has another cluster secret.
     #[doc(hidden)]
     pub fn is_other_secret(&self) -> bool {
-        matches!(self, ErrorKind::Unreachable(reason) if reason == OTHER_SECRET)
+        self.tls_failure() == Some(TlsFailure::OtherSecret)
     }
 
     /// The answer that every node would give to a text that cannot be a token.
@@ -147,18 +153,7 @@ fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
     match cause.downcast_ref::<io::Error>() {
         // "connection refused", without the number of the system's error.
         Some(error) if error.raw_os_error().is_some() => error.kind().to_string(),
-        _ => match cause.to_string() {
-            // As rustls calls it.
-            reason if reason.ends_with("UnknownIssuer") => {
-                "its certificate is not from the expected CA".into()
-            }
-            // The authorities of all clusters have the same name, and different keys.
-            reason if reason.ends_with("BadSignature") => OTHER_SECRET.into(),
-            reason if reason.ends_with("InvalidContentType") => {
-                "it has no certificate: it does not use TLS".into()
-            }
-            reason => reason,
-        },
+        _ => TlsFailure::encode(cause).unwrap_or_else(|| cause.to_string()),
     }
 }
 

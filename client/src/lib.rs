@@ -28,6 +28,7 @@ mod request;
 pub mod resolver;
 mod settings;
 pub mod tls;
+mod tls_failure;
 mod txn;
 mod usage;
 mod users;

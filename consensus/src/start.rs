@@ -14,7 +14,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use vaultdb_kv::unix_ms;
+use vaultdb_kv::{unix_ms, vital_thread};
 use vaultdb_storage::StateMachine;
 use vaultdb_tls::{Certificates, PeerCertificate};
 
@@ -109,9 +109,9 @@ pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), 
     let (started, result) = std::sync::mpsc::sync_channel(1);
     let (stop, mut stopping) = watch::channel(false);
     let run = move || {
-        // By this name, a panic on the blocking pool ends the process.
         let runtime = match tokio::runtime::Builder::new_current_thread()
             .thread_name("blocking-raft")
+            .on_thread_start(vital_thread::mark_current)
             .enable_all()
             .build()
         {
@@ -131,7 +131,7 @@ pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), 
         });
         runtime.shutdown_timeout(Duration::from_millis(SHUTDOWN_MS_MAX));
     };
-    let handle = std::thread::Builder::new().name("raft".into()).spawn(run).map_err(StartError::Thread)?;
+    let handle = vital_thread::spawn("raft", run).map_err(StartError::Thread)?;
     let ended = || StartError::Raft("the consensus thread exited during startup".into());
     let running = result.recv().map_err(|_| ended())??;
     Ok((running, RaftThread { stop, handle: Mutex::new(Some(handle)) }))

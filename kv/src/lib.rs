@@ -46,6 +46,7 @@ pub mod transaction;
 pub mod units;
 pub mod users;
 pub mod version;
+pub mod vital_thread;
 
 pub use access::{ClientCertGrants, Grants, Need, Principal, Token};
 pub use author::{Author, AuthorName};

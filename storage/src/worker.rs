@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::mpsc::{sync_channel, Receiver, SyncSender};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
+use vaultdb_kv::vital_thread;
 
 /// When it is dropped, its channel is closed, and the thread is joined, since it may use files.
 pub(crate) struct Worker<T> {
@@ -20,7 +21,7 @@ impl<T: Send + 'static> Worker<T> {
         run: impl FnOnce(Receiver<T>) + Send + 'static,
     ) -> io::Result<Self> {
         let (requests, requested) = sync_channel(requests_max);
-        let thread = Builder::new().name(name.into()).spawn(move || run(requested))?;
+        let thread = vital_thread::spawn(name, move || run(requested))?;
         Ok(Self { requests: Some(requests), thread: Mutex::new(Some(thread)) })
     }
 

@@ -15,12 +15,15 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use vaultdb_client::{Client, Credentials, Limits};
 
+use crate::commands::block_on::block_on;
 use crate::failure::Failure;
 use crate::parent_process;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Long enough to see the failure on the dashboard.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Between the HTTP port and the Raft port of a node, as in the default settings.
@@ -128,6 +131,13 @@ struct Node {
 }
 
 impl Node {
+    fn is_ready(&self) -> bool {
+        let address = format!("127.0.0.1:{}", self.port);
+        let client =
+            Client::new(Limits { timeout: PROBE_TIMEOUT, ..Limits::default() }, Credentials::default());
+        block_on(async { client.get(&address, "/readyz").await.map_err(Failure::other) }).is_ok()
+    }
+
     fn restart_if_due(&mut self) -> io::Result<()> {
         let Some(status) = self.process.try_wait()? else { return Ok(()) };
         // These codes say that a restart does not help. For example, the node was removed from the cluster.
@@ -164,9 +174,9 @@ fn are_ready(nodes: &mut [Node], started: Instant) -> io::Result<bool> {
     let mut are_ready = true;
     for node in nodes {
         let has_exited = node.process.try_wait()?.is_some();
-        let log = fs::read_to_string(&node.log)?;
-        let is_ready = log.contains("ready: http://");
+        let is_ready = node.is_ready();
         if has_exited || (!is_ready && started.elapsed() > START_TIMEOUT) {
+            let log = fs::read_to_string(&node.log)?;
             let last_line = log.lines().last().unwrap_or("its log is empty");
             return Err(io::Error::other(format!("{} did not start: {last_line}", node.name)));
         }

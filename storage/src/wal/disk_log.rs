@@ -152,7 +152,7 @@ impl<P: Payload> DiskLog<P> {
         let writer = SegmentAllocator::start(disk.clone(), completions).and_then(|allocator| {
             let (sector, batch) = (log.next_sector, log.next_batch);
             let writer = Writer::new(shared.clone(), allocator, mark, log.active, sector, batch, log_state);
-            std::thread::Builder::new().name("log-writer".into()).spawn(move || writer.run())
+            vaultdb_kv::vital_thread::spawn("log-writer", move || writer.run())
         });
         let writer = Some(writer.map_err(StorageError::io("cannot start a thread of the Raft log"))?);
         Ok(Self { shared, reader: EntryReader::new(disk.clone()), writer, disk })
