@@ -1,4 +1,18 @@
 //! The `vaultdb` process: a node, or a command for nodes and their data.
+//!
+//! Where to start reading:
+//!
+//! - `node.rs` starts and stops the parts in order.
+//! - `commands/command.rs` lists the commands, and `commands/output.rs` escapes what they send to a terminal.
+//! - `commands/import/records.rs` recognizes formats.
+//! - `input_file.rs` reads the files that users name, with `kv/src/text.rs`; `kv/src/units.rs` and `kv/src/moment.rs` parse all durations
+//!   and times.
+//! - `security/` decides whether the node uses TLS and tokens.
+//! - `memory.rs` finds the memory budget, which `config/src/memory.rs` divides (ADR 28). A share decides whether a request waits or is
+//!   refused, never what a log entry does.
+//! - `commands/saved/` reads keys from a backup, and undoes from it with ordinary transactions.
+//! - `commands/programs/supervisor.rs` runs the programs of `run`, `lock` and `watch`.
+//! - `commands/etcd/` translates etcd's flags for etcd mode (ADR 48).
 
 mod cluster_settings;
 mod commands;

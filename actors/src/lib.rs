@@ -2,6 +2,13 @@
 //!
 //! Front ends use the actors through [`WorkerHandle`]. Nothing here depends on an HTTP library, openraft or RocksDB. Invariant:
 //! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
+//!
+//! Where to start reading:
+//!
+//! - `system.rs` creates the actors, each of which has a file or folder with its name.
+//! - `runtime/` is what they run on.
+//! - `handle.rs` sends them messages, and `api/` builds transactions, leases, locks, watches and backups on that, as well as undo, copies
+//!   and moves (ADR 53).
 
 mod announcements;
 mod api;

@@ -1,6 +1,15 @@
 //! The archive of a continuous backup: full backups and segments of changes, in S3 or a directory (ADR 35).
 //!
 //! Invariant: objects never change, and their names alone tell what can be restored.
+//!
+//! Where to start reading:
+//!
+//! - `object.rs` names objects, and `catalog/` finds what they can restore.
+//! - `upload/uploader.rs` decides what to write, `upload/retention.rs` what to delete.
+//! - `upload/own_line.rs` and `read/choice.rs` keep timelines apart (ADR 41).
+//! - `read/` restores and verifies.
+//! - `store/` talks to S3 or a directory (ADR 35).
+//! - `compression.rs` compresses objects before they are encrypted.
 
 mod catalog;
 mod compression;

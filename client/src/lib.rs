@@ -3,6 +3,16 @@
 //!
 //! Invariant: an answer that was cut off or exceeds a limit is an error, never a shorter answer.
 
+// Where to start reading:
+//
+// - `cluster.rs` is the API for applications and client commands.
+// - `failover.rs` decides where a request goes next and whether a write may have been applied.
+// - `own_cluster.rs` keeps it with one cluster.
+// - `client.rs` asks one node.
+// - `resolver.rs` remembers the addresses of names for all calls between nodes (ADR 37).
+// - `tls/verifier.rs` checks the certificates of nodes, sources and object stores.
+// - `value_diff.rs` compares values for the command line and the dashboard.
+
 mod authors;
 mod callers;
 mod changed_words;

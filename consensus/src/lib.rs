@@ -9,6 +9,15 @@
 //! `peer_status`, `split_brain`, `write`, `read_index`, `lease`,
 //! `leader_call`, `leadership`, `membership`, `repair`, `hint_files`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
 //! `start`, `handle`, `bootstrap`.
+//!
+//! Where to start reading:
+//!
+//! - `handle.rs` is the public API, `start.rs` connects the parts.
+//! - Each flow has a folder: `write/`, `read_index/`, `lease/`, `leadership/`, `membership/`, `snapshot/`, `repair/` (corrupt or
+//!   differing data), `bootstrap/` (start; join, form or restore a cluster), `offline/` (`vaultdb check`, `restore` and `recover`).
+//! - `migration.rs` converts data of release 0.1.0.
+//! - `peer_status/` exchanges health, addresses and sites, which `transport/peer_table.rs` keeps (ADR 34).
+//! - `raft/` implements openraft's traits, `transport/` connects peers, with certificates from the crate `tls/` (ADR 15).
 
 pub mod api;
 pub mod bootstrap;

@@ -1,5 +1,17 @@
 //! What the HTTP port and the etcd port have in common: sockets, limits, the rules of access, protection from browsers, and
 //! the logs of audits and of slow requests.
+//!
+//! Where to start reading:
+//!
+//! - `caller.rs` has the rules of access, `owned_leases.rs` applies them to leases, and `user_rules.rs` to users and roles.
+//! - `admission.rs` limits the requests in flight.
+//! - `jwt/` verifies tokens that others sign (ADR 55).
+//! - `shown_certificate.rs` finds the user of a client certificate (ADR 31).
+//! - `slow_log.rs` logs slow requests, with the times that `actors/src/fairness/stopwatch.rs` has noted.
+//! - `src/node.rs` creates one `Edge` for both ports.
+//! - What tokens and users may do is decided by `Principal::allows` in `kv/src/access.rs`.
+//! - `storage/src/state_machine/apply.rs` decides again when a write is applied (ADR 51).
+//! - `kv/src/users/` has users and roles (ADR 30), and `kv/src/credentials/` takes them and the tokens to other clusters (ADR 39).
 
 mod admission;
 mod audit_file;

@@ -2,6 +2,13 @@
 //!
 //! Translates requests into calls of the actors, and has no logic of keys of its own. Invariant: a client can do nothing here
 //! that it may not do on the HTTP port.
+//!
+//! Where to start reading:
+//!
+//! - `router.rs` admits a request and calls its function in `services/` (ADR 20).
+//! - `any_authority.rs` repairs the host names that h2 would refuse.
+//! - `intake.rs` and `backlog.rs` bound the queues of the port.
+//! - `services/probes/` serves the paths that are no methods: version, health and metrics (ADR 32).
 
 mod answer;
 mod any_authority;

@@ -2,6 +2,16 @@
 //!
 //! Does not depend on openraft or actix. Invariant: the data and the id of the last applied log entry change in one
 //! atomic write, so the state after a crash is always that of a prefix of the log.
+//!
+//! Where to start reading:
+//!
+//! - `state_machine/mod.rs` is the replicated state, `state_machine/apply.rs` what each command does to it.
+//! - `engine/` stores it: `engine/key_layout.rs` shows how (ADR 26).
+//! - `engine/summaries.rs` makes counts cheap, and `state_machine/large_txn.rs` deletes any number of keys (ADR 27).
+//! - `state_machine/conversion.rs` brings the data of earlier releases into that layout.
+//! - `history/` reads old versions and events (ADR 18), and `state/timeline.rs` decides which of their times can be trusted.
+//! - `usage/` adds up keys, bytes and writes for `vaultdb du`.
+//! - `wal/mod.rs` explains the Raft log.
 
 // For the helpers in `tests/storage/common`, which unit tests use as well.
 #[cfg(test)]

@@ -2,6 +2,14 @@
 //!
 //! Turns every request into calls of the actors. Invariants: a request ends by its timeout, and an answer never claims
 //! more than the node knows.
+//!
+//! Where to start reading:
+//!
+//! - `route.rs` has the table of routes, and `router.rs` calls their functions in `handlers/`.
+//! - `request/` parses, `response/` encodes, `problem.rs` has all errors.
+//! - `dashboard/` polls the members and has the page, which needs no build step: `page.rs` joins `scripts/` and `styles/`, and
+//!   `scripts/app.js` connects the parts. The page has no diff or parser of times: it asks the node.
+//! - `handlers/undo.rs` reports the batches of an undo; the command line and the dashboard only follow its responses.
 
 mod access_control;
 mod audit_log;

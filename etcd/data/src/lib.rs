@@ -1,6 +1,11 @@
 //! Converts etcd's snapshots and data directories into the pieces of a backup, and a backup into a snapshot (ADR 47).
 //!
 //! Invariant: etcd's files are only read, and neither their size nor their damage decides how much memory that takes.
+//!
+//! Where to start reading:
+//!
+//! - `database.rs` and `directory.rs` turn etcd's data into the pieces of a backup, `snapshot_writer.rs` a backup into a snapshot.
+//! - `bbolt/` has the file format, `schema.rs` what etcd stores in it (ADR 47).
 
 mod auth;
 mod bbolt;
