@@ -1,5 +1,5 @@
 //! Relative links in Markdown files, and the pages that code and configuration name, lead to a file and a heading. The source
-//! files that Markdown files name exist, and so do the decisions that any file cites.
+//! files that Markdown files and the roots of crates name exist, and so do the decisions that any file cites.
 
 use std::fs;
 use std::path::Path;
@@ -94,7 +94,9 @@ fn paths_in_backticks_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let all = files(root);
     let mut missing = Vec::new();
-    for file in all.iter().filter(|file| file.extension().is_some_and(|extension| extension == "md")) {
+    let names_files =
+        |file: &Path| file.ends_with("lib.rs") || file.extension().is_some_and(|extension| extension == "md");
+    for file in all.iter().filter(|file| names_files(file)) {
         if file.ends_with("CHANGELOG.md") || file.starts_with(root.join("docs/upstream")) {
             continue;
         }
