@@ -55,13 +55,13 @@ impl CopyArgs {
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.move_keys(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
         let missing = self.finish(cluster, begun, "moved").await?;
-        if missing > 0 {
-            let reason = "another client has moved or deleted them meanwhile";
-            return Err(Failure::Other(format!("the target lacks {}: {reason}", count_keys(missing))));
-        }
         // The move is done, so a failure of this read is none of the command.
         if self.prefix && !self.dry_run && has_keys(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
+        }
+        if missing > 0 {
+            let reason = "moved by another client, deleted or expired meanwhile";
+            return Err(Failure::Other(format!("the target may lack {}: {reason}", count_keys(missing))));
         }
         Ok(())
     }
@@ -98,9 +98,10 @@ impl CopyArgs {
             )),
         })?;
         let CopyReport { keys, leased, revision, complete, .. } = total;
+        // `write_parts` stops early if it finds none of the first keys.
         if !complete {
             return Err(Failure::Other(format!(
-                "nothing was {verb}, because another client is moving or deleting these keys"
+                "nothing was {verb}, because another client is changing this folder: wait for it, and run the command again"
             )));
         }
         // Another move has taken the keys of all parts first.
