@@ -95,11 +95,18 @@ def test_the_keys_of_a_file_count_where_and_as_etcd_reads_them(site):
         client-cert-auth: false
         """
     (site.home / "etcd.yml").write_text(config)
-    (site.home / "misplaced.yml").write_text(config + "client-cert-allowed-hostname: other")
+    disputed = {
+        "client-cert-allowed-hostname: other": "etcd ignores this key there",
+        "ClientTLSInfo: {CRLFile: revoked.crl}": "etcd may obey this key",
+        "client-transport-security: {cert-file: peer.pem, key-file: peer.key}": "given twice",
+        "peer-transport-security: {auto-tls: false, Auto-TLS: false}": "given twice",
+    }
     for binary in (ETCD, ""):
         site.start_all([0], "--config-file=etcd.yml", binary=binary)
         assert [site.request(0, "/version", tls=site.tls(name))[0] for name in ("root", "")] == [200, 0]
-        assert_no_go(site.rehearse(0, "--config-file=misplaced.yml"), REFUSED, "etcd ignores this key there")
+        for line, reason in disputed.items():
+            (site.home / "disputed.yml").write_text(config + line)
+            assert_no_go(site.rehearse(0, "--config-file=disputed.yml"), REFUSED, reason)
         site.stop(0)
 
 

@@ -77,11 +77,7 @@ pub fn source_ip(flags: &Flags) -> Option<IpAddr> {
 /// Lists the unmet flags other than `--auth-token`, and logs the gates that have no effect.
 pub fn unmet_flags(flags: &Flags, clients: Option<&CertificateRules>) -> Vec<Failure> {
     let mut unmet = unmet_by_tls(flags, clients);
-    for place in &flags.misplaced {
-        unmet.push(Failure::usage(format!(
-            "{place}: etcd ignores this key there, but VaultDB would obey it: remove it"
-        )));
-    }
+    unmet.extend(flags.disputed_keys.iter().cloned().map(Failure::usage));
     for name in ["enable-v2", "enable-v2v3"].into_iter().filter(|name| flags.has(name)) {
         unmet.push(invalid(
             name,

@@ -92,8 +92,8 @@ pub struct Flags {
     off: BTreeSet<&'static str>,
     /// Lines for the log.
     pub notices: Vec<String>,
-    /// These keys of the YAML file are obeyed, although etcd does not look for them in their place.
-    pub misplaced: Vec<String>,
+    /// Each message names a key of the configuration file that etcd may read in another way.
+    pub disputed_keys: Vec<String>,
 }
 
 impl Flags {

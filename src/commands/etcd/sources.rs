@@ -1,5 +1,6 @@
 //! Reads etcd's flags as etcd does: arguments override `ETCD_*` variables, and a YAML file replaces both.
 
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -34,7 +35,7 @@ pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Fla
         if given.len() > 1 {
             flags.notices.push(format!("{path} replaces all other flags and ETCD_* variables"));
         }
-        given = from_file(path, &mut flags.misplaced)?;
+        given = from_file(path, &mut flags.disputed_keys)?;
     }
     let mut refusals = Vec::new();
     for (flag, value, place) in given {
@@ -91,8 +92,8 @@ fn unexpected(argument: &str) -> Failure {
     })
 }
 
-/// Adds the keys to `misplaced` that turn something on, and that etcd would not find.
-fn from_file(path: &str, misplaced: &mut Vec<String>) -> Result<Vec<Given>, Failure> {
+/// Adds a message to `disputed` for each key that etcd may read in another way.
+fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failure> {
     let failed = |reason: &dyn std::fmt::Display| invalid("config-file", format!("{path}: {reason}"));
     let text = read_text(Path::new(path)).map_err(|error| failed(&error))?;
     let root = from_yaml(&text, 0).map_err(|error| failed(&error))?.into_iter().next();
@@ -102,6 +103,7 @@ fn from_file(path: &str, misplaced: &mut Vec<String>) -> Result<Vec<Given>, Fail
         None | Some(Content::Null) => Vec::new(),
         Some(_) => return Err(failed(&"it is not a YAML mapping of flags to values")),
     };
+    disputed.extend(repeated_keys(&entries, path));
     let mut given = Vec::new();
     for (key, node) in entries {
         // etcd ignores the case of a key.
@@ -116,6 +118,7 @@ fn from_file(path: &str, misplaced: &mut Vec<String>) -> Result<Vec<Given>, Fail
             }
             _ => (String::new(), vec![(key, node)]),
         };
+        disputed.extend(repeated_keys(&entries, path));
         for (key, node) in entries {
             let place = format!("{key} in {path}, line {}", node.line);
             let key = key.to_ascii_lowercase();
@@ -127,7 +130,15 @@ fn from_file(path: &str, misplaced: &mut Vec<String>) -> Result<Vec<Given>, Fail
                 if value.is_empty() || parse_switch(&value) == Some(false) {
                     continue;
                 }
-                misplaced.push(place.clone());
+                disputed.push(format!(
+                    "{place}: etcd ignores this key there, but VaultDB would obey it: remove it"
+                ));
+            }
+            // etcd also takes the names of its fields in Go, such as `ClientTLSInfo`. None of them has a hyphen.
+            if flag.is_none() && !key.contains('-') {
+                disputed.push(format!(
+                    "{place}: etcd may obey this key, but VaultDB would ignore it: use flags, or remove it"
+                ));
             }
             given.push((flag, value, place));
         }
@@ -135,9 +146,19 @@ fn from_file(path: &str, misplaced: &mut Vec<String>) -> Result<Vec<Given>, Fail
     Ok(given)
 }
 
-/// The file has certificates only in the two sections, and no revocation lists.
+/// Which of two values etcd takes depends on how their keys are spelled.
+fn repeated_keys(entries: &[(String, Node)], path: &str) -> Vec<String> {
+    let mut seen = HashSet::new();
+    let repeated = entries.iter().filter(|(key, _)| !seen.insert(key.to_ascii_lowercase()));
+    repeated
+        .map(|(key, node)| format!("{key} in {path}, line {}: it is given twice: keep one", node.line))
+        .collect()
+}
+
+/// etcd reads the flags for certificates only in the two sections, and those for revocation lists nowhere.
 fn is_read_by_etcd(section: &str, key: &str) -> bool {
     match section {
+        // At the top level, these flags have a prefix such as `peer-`.
         "" => !SECTION_KEYS.iter().chain(&["crl-file"]).any(|of_tls| key.ends_with(of_tls)),
         "client-transport-security" | "peer-transport-security" => SECTION_KEYS.contains(&key),
         _ => false,
