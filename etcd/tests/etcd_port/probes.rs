@@ -51,7 +51,8 @@ fn the_version_is_one_that_kubeadm_and_the_go_client_accept() {
             let client = Client::connect(server).await;
             let status: StatusResponse = client.unary("Maintenance/Status", ()).await.unwrap();
             assert!(status.version.starts_with("3.6."), "{}", status.version);
-            let versions = json!({ "etcdserver": status.version, "etcdcluster": "3.5.0" });
+            let versions =
+                json!({ "etcdserver": status.version, "etcdcluster": "3.5.0", "storage": "3.5.0" });
             assert_eq!(get(&client, "/version").await, (200, versions.to_string()));
         },
     );
