@@ -97,6 +97,9 @@ def test_the_keys_of_a_file_count_where_and_as_etcd_reads_them(site):
     (site.home / "etcd.yml").write_text(config)
     disputed = {
         "client-cert-allowed-hostname: other": "etcd ignores this key there",
+        "experimental-tls-min-version: TLS1.3": "etcd ignores this key there",
+        'peer-transport-security: {allowed-cn: ["Shop, Inc."]}': "has a comma",
+        "<<: {name: default}": "write them out",
         "ClientTLSInfo: {CRLFile: revoked.crl}": "etcd may obey this key",
         "client-transport-security: {cert-file: peer.pem, key-file: peer.key}": "given twice",
         "peer-transport-security: {auto-tls: false, Auto-TLS: false}": "given twice",

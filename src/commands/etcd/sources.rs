@@ -23,6 +23,10 @@ const SECTION_KEYS: [&str; 10] = [
     "skip-client-san-verification",
 ];
 
+/// The flags that begin like this decide who gets in, and never had the prefix `experimental-` in etcd.
+const NEVER_EXPERIMENTAL: [&str; 7] =
+    ["advertise-", "auth-", "cipher-", "enable-grpc-", "host-", "listen-", "tls-"];
+
 /// A flag, its value, and how messages name it.
 type Given = (Option<Flag>, String, String);
 
@@ -104,6 +108,9 @@ fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failu
         Some(_) => return Err(failed(&"it is not a YAML mapping of flags to values")),
     };
     disputed.extend(repeated_keys(&entries, path));
+    if has_merge_key(&text) {
+        disputed.push(format!("{path}: etcd may merge the keys of `<<` in another order: write them out"));
+    }
     let mut given = Vec::new();
     for (key, node) in entries {
         // etcd ignores the case of a key.
@@ -134,16 +141,31 @@ fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failu
                     "{place}: etcd ignores this key there, but VaultDB would obey it: remove it"
                 ));
             }
-            // etcd also takes the names of its fields in Go, such as `ClientTLSInfo`. None of them has a hyphen.
-            if flag.is_none() && !key.contains('-') {
-                disputed.push(format!(
-                    "{place}: etcd may obey this key, but VaultDB would ignore it: use flags, or remove it"
-                ));
-            }
+            disputed.extend(lost_meaning(flag, &key, &node).map(|reason| format!("{place}: {reason}")));
             given.push((flag, value, place));
         }
     }
     Ok(given)
+}
+
+/// Says what etcd may find in an entry that its flag does not carry.
+fn lost_meaning(flag: Option<Flag>, key: &str, node: &Node) -> Option<&'static str> {
+    if flag.is_none() {
+        // etcd also takes the names of its fields in Go, such as `ClientTLSInfo`.
+        let may_be_field = key.chars().all(|letter| letter.is_ascii_alphanumeric());
+        return may_be_field
+            .then_some("etcd may obey this key, but VaultDB would ignore it: use flags, or remove it");
+    }
+    let Content::List(items) = &node.content else { return None };
+    let is_changed = |item: &str| item.is_empty() || item.contains(',') || item.trim() != item;
+    let has_changed_item = items.iter().filter_map(Node::text).any(is_changed);
+    has_changed_item
+        .then_some("VaultDB supports no item that is empty, has a comma, or begins or ends with a space")
+}
+
+/// The parser has resolved the merge keys, so only the text shows them.
+fn has_merge_key(text: &str) -> bool {
+    text.lines().any(|line| !line.trim_start().starts_with('#') && line.contains("<<"))
 }
 
 /// Which of two values etcd takes depends on how their keys are spelled.
@@ -157,6 +179,10 @@ fn repeated_keys(entries: &[(String, Node)], path: &str) -> Vec<String> {
 
 /// etcd reads the flags for certificates only in the two sections, and those for revocation lists nowhere.
 fn is_read_by_etcd(section: &str, key: &str) -> bool {
+    let experiment = key.strip_prefix("experimental-");
+    if experiment.is_some_and(|name| NEVER_EXPERIMENTAL.iter().any(|start| name.starts_with(start))) {
+        return false;
+    }
     match section {
         // At the top level, these flags have a prefix such as `peer-`.
         "" => !SECTION_KEYS.iter().chain(&["crl-file"]).any(|of_tls| key.ends_with(of_tls)),
