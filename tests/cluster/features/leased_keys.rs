@@ -2,7 +2,7 @@
 
 use serde_json::{json, Value};
 
-use crate::support::{http, Cluster, Plan, Request};
+use crate::support::{http, Cluster, Plan, Request, Turn};
 
 /// Their names have 80 MB.
 const TXNS: usize = 160;
@@ -23,6 +23,8 @@ fn etcd(cluster: &Cluster, path: &str, request: &Value) -> Value {
 
 #[test]
 fn leased_keys_are_deleted_within_the_smallest_budget() {
+    // The delete computes for seconds, and must end within the timeout of a request.
+    let _turn = Turn::alone();
     let env = [("VAULTDB_MEMORY_BYTES_MAX", "256MiB"), ("MIMALLOC_PURGE_DELAY", "0")];
     let env = env.map(|(name, value)| (name, value.to_owned())).into();
     let mut cluster = Cluster::start_plan(&Plan { etcd: true, env, ..Plan::nodes(1) });
