@@ -34,6 +34,7 @@ pub struct CopyReport {
 pub struct Copying {
     nodes: Failover,
     keys: u64,
+    revision: Revision,
     next: Option<String>,
     /// Whether an earlier attempt of the next part may take effect.
     is_uncertain: bool,
@@ -49,13 +50,18 @@ impl Copying {
     ) -> Result<Self, RequestError> {
         let request = Request::new(Method::POST, format!("{route}?dry_run=true&overwrite={overwrite}"));
         let request = request.query(if prefix { "prefix" } else { "key" }, source).query("to", target);
-        let CopyReport { keys, next, .. } = nodes.read_json(request).await?;
-        Ok(Self { nodes: nodes.clone(), keys, next, is_uncertain: false })
+        let CopyReport { keys, revision, next, .. } = nodes.read_json(request).await?;
+        Ok(Self { nodes: nodes.clone(), keys, revision, next, is_uncertain: false })
     }
 
     /// The number of keys at the source.
     pub fn keys(&self) -> u64 {
         self.keys
+    }
+
+    /// Returns the revision of the cluster when the check ended.
+    pub fn revision(&self) -> Revision {
+        self.revision
     }
 
     /// Writes the next part. Returns `None` once all are written.

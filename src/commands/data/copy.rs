@@ -2,8 +2,8 @@
 
 use clap::Args;
 use serde_json::json;
-use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
-use vaultdb_kv::Key;
+use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, Item, RequestError, WriteError};
+use vaultdb_kv::{Key, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
@@ -41,10 +41,21 @@ pub struct CopyArgs {
     pub cluster: ClusterArgs,
 }
 
+/// What the target must hold after the move of a folder.
+struct Expected {
+    /// Keys with a lease do not count.
+    keys: u64,
+    written_after: Revision,
+}
+
 impl CopyArgs {
     pub async fn copy(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.copy(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
-        let missing = self.finish(cluster, begun, "copied").await?;
+        let copying = self.confirm(cluster, begun).await?;
+        if self.dry_run {
+            return self.preview(cluster, "copied").await;
+        }
+        let missing = self.finish(copying, "copied").await?;
         if missing > 0 {
             let reason = "deleted at the source meanwhile, and no longer in the history";
             return Err(Failure::Other(format!("the copy lacks {}: {reason}", count_keys(missing))));
@@ -54,29 +65,51 @@ impl CopyArgs {
 
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.move_keys(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
-        let missing = self.finish(cluster, begun, "moved").await?;
+        let copying = self.confirm(cluster, begun).await?;
+        if self.dry_run {
+            return self.preview(cluster, "moved").await;
+        }
+        if !self.prefix {
+            return self.finish(copying, "moved").await.map(drop);
+        }
+        let expected = self.expectation(cluster, &copying).await;
+        let missing = self.finish(copying, "moved").await?;
         // The move is done, so a failure of this read is none of the command.
-        if self.prefix && !self.dry_run && has_keys(cluster, &self.source).await.unwrap_or(false) {
+        if has_keys(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
         }
-        if missing > 0 {
-            let reason = "moved by another client, deleted or expired meanwhile";
-            return Err(Failure::Other(format!("the target may lack {}: {reason}", count_keys(missing))));
+        if missing == 0 {
+            return Ok(());
         }
-        Ok(())
+        let gone = format!("{}: moved by another client, deleted or expired meanwhile", count_keys(missing));
+        // The missing keys may have had leases, or another client may have moved them to the same target.
+        let is_new = |item: &Item| item.lease.is_none() && item.revision > expected.written_after;
+        if count_where(cluster, &self.target, is_new).await.is_ok_and(|arrived| arrived >= expected.keys) {
+            remark(&format!("skipped {gone}"));
+            return Ok(());
+        }
+        Err(Failure::Other(format!("the target may lack {gone}")))
+    }
+
+    /// Counts the leased keys now, because the move may push its first revision out of the history.
+    async fn expectation(&self, cluster: &Cluster, copying: &Copying) -> Expected {
+        let began_at = copying.revision();
+        let was_leased = |item: &Item| item.lease.is_some() && item.revision <= began_at;
+        // Without this count, the check of the target is only stricter.
+        let leased = count_where(cluster, &self.source, was_leased).await.unwrap_or(0);
+        Expected { keys: copying.keys().saturating_sub(leased), written_after: began_at }
     }
 
     fn options(&self) -> CopyOptions {
         CopyOptions { prefix: self.prefix, overwrite: self.overwrite }
     }
 
-    /// Returns how many keys of the source had gone before their turn.
-    async fn finish(
+    /// Explains a refusal, and asks about names that look like a mistake.
+    async fn confirm(
         &self,
         cluster: &Cluster,
         begun: Result<Copying, RequestError>,
-        verb: &str,
-    ) -> Result<u64, Failure> {
+    ) -> Result<Copying, Failure> {
         let copying = begun.map_err(|error| self.explain(WriteError::NotApplied(error)))?;
         let source = self.source.as_bytes();
         let neighbors = if self.prefix { find_neighbors(cluster, source).await } else { Ok(None) };
@@ -85,9 +118,11 @@ impl CopyArgs {
             neighbors.map_err(WriteError::NotApplied)?.into_iter().chain(odd_name),
             self.yes || self.dry_run,
         )?;
-        if self.dry_run {
-            return self.preview(cluster, verb).await.map(|()| 0);
-        }
+        Ok(copying)
+    }
+
+    /// Returns how many keys of the source had gone before their turn.
+    async fn finish(&self, copying: Copying, verb: &str) -> Result<u64, Failure> {
         let expected = copying.keys();
         let mut total = CopyReport::default();
         write_parts(copying, verb, &mut total).await.map_err(|error| match total.keys {
@@ -106,7 +141,7 @@ impl CopyArgs {
         }
         // Another move has taken the keys of all parts first.
         if keys + leased == 0 {
-            return Err(Failure::KeyNotFound(show_key(source)));
+            return Err(Failure::KeyNotFound(show_key(self.source.as_bytes())));
         }
         if leased > 0 {
             let left = format!("not {verb}: {} with a lease", count_keys(leased));
@@ -188,6 +223,19 @@ async fn write_parts(mut copying: Copying, verb: &str, total: &mut CopyReport) -
         }
     }
     Ok(())
+}
+
+async fn count_where(
+    cluster: &Cluster,
+    prefix: &Key,
+    counts: impl Fn(&Item) -> bool,
+) -> Result<u64, RequestError> {
+    let mut listing = cluster.list_keys(prefix.as_bytes()).await?;
+    let mut count = 0;
+    while let Some(items) = listing.next_page().await? {
+        count += items.iter().filter(|item| counts(item)).count() as u64;
+    }
+    Ok(count)
 }
 
 /// Whether the first page of a prefix has a key without a lease.

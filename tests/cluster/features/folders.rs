@@ -1,6 +1,6 @@
 //! `vaultdb mv` beside writers and faults, and imports that make a folder equal to a file.
 
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::{kill_process, Pid, Signal};
@@ -63,23 +63,41 @@ fn of_two_moves_of_one_folder_at_most_one_succeeds() {
     assert_eq!(all.keys().filter(|key| !key.starts_with("a/")).count(), 5 * COUNTERS);
 }
 
-#[test]
-fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
+/// Pauses `cp` or `mv` of a large folder after its first batch, runs another command, and compacts the history.
+fn disturbed(verb: &str, other_command: &str) -> Output {
     let cluster =
         Cluster::start_plan(&Plan { flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(1) });
     import(&cluster, "--flatten --add-prefix a/", &zeros(20 * COUNTERS));
+    output_of(&cluster, "put a/running 1 --ttl 1h");
     cluster.inject(0, &json!({"kind": "fsync_delay", "delay": "300ms", "duration": "5m"}));
-    let copy = client(&cluster, &["cp", "--prefix", "a/", "b/"]).stderr(Stdio::piped()).spawn().unwrap();
+    let paused = client(&cluster, &[verb, "--prefix", "a/", "b/"]).stderr(Stdio::piped()).spawn().unwrap();
     eventually("the first part is written", FORM_LIMIT, || cluster.must_get(0, "b/n0").ok_or(String::new()));
-    kill_process(Pid::from_child(&copy), Signal::STOP).unwrap();
+    kill_process(Pid::from_child(&paused), Signal::STOP).unwrap();
     cluster.ask(0, &Request::delete("/v1/faults"));
-    output_of(&cluster, "del --prefix a/n9");
+    output_of(&cluster, other_command);
     output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
-    kill_process(Pid::from_child(&copy), Signal::CONT).unwrap();
+    kill_process(Pid::from_child(&paused), Signal::CONT).unwrap();
+    paused.wait_with_output().unwrap()
+}
 
-    let output = copy.wait_with_output().unwrap();
+#[test]
+fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
+    let output = disturbed("cp", "del --prefix a/n9");
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("the copy lacks 1111 keys"), "{output:?}");
+}
+
+#[test]
+fn a_move_fails_only_if_its_target_lacks_keys() {
+    for (other_command, code, message) in [
+        ("mv --prefix a/n99 c/n99", 1, "the target may lack 111 keys"),
+        ("mv --prefix a/n99 b/n99", 0, "skipped 111 keys"),
+        ("del a/running", 0, "skipped 1 key"),
+    ] {
+        let output = disturbed("mv", other_command);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+    }
 }
 
 #[test]
