@@ -24,12 +24,12 @@ def openssl(site, line):
     servers.output("openssl", *line.split(), cwd=site.home)
 
 
-def issue(site, name, *extensions, by="ca", days=2, curve="P-256"):
+def issue(site, name, *extensions, by="ca", days=2, curve="P-256", digest="sha256"):
     """Without extensions it has version 1. The file also has its issuers."""
     (site.home / "extensions").write_text("\n".join(extensions))
     openssl(site, f"req -new -nodes -newkey ec -pkeyopt ec_paramgen_curve:{curve} -keyout {name}.key -subj /CN={name} -out request")
     signer = f"-CA {by}.pem -CAkey {by}.key" if by else f"-signkey {name}.key"
-    openssl(site, f"x509 -req -in request {signer} -days {days} -out {name}.pem {'-extfile extensions' if extensions else ''}")
+    openssl(site, f"x509 -req -in request {signer} -{digest} -days {days} -out {name}.pem {'-extfile extensions' if extensions else ''}")
     if by:
         join(site, name, name, by)
     return name
@@ -66,7 +66,10 @@ def test_the_same_client_certificates_count_as_in_etcd(site):
     good = [
         "client", issue(site, "version-1"), issue(site, "middle", AUTHORITY, curve="P-521"), issue(site, "below", LEAF, by="middle"),
         issue(site, "any", "extendedKeyUsage=anyExtendedKeyUsage"), issue(site, "p521", LEAF, curve="P-521"),
+        issue(site, "p384", AUTHORITY, curve="P-384", digest="sha512"), issue(site, "sha512", LEAF, by="p384", digest="sha512"),
     ]
+    # This CA has the name of the trusted one, but another key.
+    bad.append(issue(site, "by-namesake", LEAF, by=issue(site, "test-ca", AUTHORITY, by=""), digest="sha512"))
     site.has_http = True
     for number, binary in enumerate([ETCD, ""]):
         site.start_all([number], site.cluster(number), "--trusted-ca-file=trusted.pem", binary=binary)

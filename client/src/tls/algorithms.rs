@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::signature::Signer as _;
-use p521::ecdsa::{Signature, VerifyingKey};
+use p521::ecdsa::Signature;
 use p521::pkcs8::DecodePrivateKey;
 use p521::SecretKey;
 use rustls::crypto::{ring, CryptoProvider, KeyProvider, WebPkiSupportedAlgorithms};
@@ -20,19 +20,20 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-        LazyLock::new(|| with_p521(ring::default_provider()).into());
+        LazyLock::new(|| with_more_ecdsa(ring::default_provider()).into());
     PROVIDER.clone()
 }
 
-/// `ring` lacks this curve, which `etcd --auto-tls` chooses.
-fn with_p521(ring: CryptoProvider) -> CryptoProvider {
+/// Adds what etcd accepts and `ring` lacks: the curve P-521, which `etcd --auto-tls` chooses, and ECDSA with SHA-512.
+fn with_more_ecdsa(ring: CryptoProvider) -> CryptoProvider {
     let WebPkiSupportedAlgorithms { all, mapping } = ring.signature_verification_algorithms;
-    let (mut all, mut mapping) = (all.to_vec(), mapping.to_vec());
+    let mut all = all.to_vec();
+    let mut mapping = mapping.to_vec();
     mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, &[]));
-    for algorithm in &P521 {
+    for algorithm in &MORE_ECDSA {
         all.push(algorithm);
         // In TLS 1.2, a scheme names only the hash. TLS 1.3 uses only the first algorithm of each.
-        if let Some((_, known)) = mapping.iter_mut().find(|(scheme, _)| *scheme == algorithm.scheme) {
+        if let Some((_, known)) = mapping.iter_mut().find(|(scheme, _)| *scheme == algorithm.hash.scheme) {
             *known = [*known, &[algorithm]].concat().leak();
         }
     }
@@ -86,48 +87,68 @@ impl Signer for P521Key {
 }
 
 #[derive(Debug)]
-struct EcdsaP521 {
-    scheme: SignatureScheme,
-    id: AlgorithmIdentifier,
-    hash: fn(&[u8]) -> Vec<u8>,
+enum Curve {
+    P256,
+    P384,
+    P521,
 }
 
-static P521: [EcdsaP521; 3] = [
-    EcdsaP521 {
-        scheme: SignatureScheme::ECDSA_NISTP256_SHA256,
-        id: alg_id::ECDSA_SHA256,
-        hash: hash::<Sha256>,
-    },
-    EcdsaP521 {
-        scheme: SignatureScheme::ECDSA_NISTP384_SHA384,
-        id: alg_id::ECDSA_SHA384,
-        hash: hash::<Sha384>,
-    },
-    EcdsaP521 {
-        scheme: SignatureScheme::ECDSA_NISTP521_SHA512,
-        id: alg_id::ECDSA_SHA512,
-        hash: hash::<Sha512>,
-    },
-];
+#[derive(Debug)]
+struct Hash {
+    scheme: SignatureScheme,
+    id: AlgorithmIdentifier,
+    of: fn(&[u8]) -> Vec<u8>,
+}
+
+const SHA256: Hash =
+    Hash { scheme: SignatureScheme::ECDSA_NISTP256_SHA256, id: alg_id::ECDSA_SHA256, of: hash::<Sha256> };
+const SHA384: Hash =
+    Hash { scheme: SignatureScheme::ECDSA_NISTP384_SHA384, id: alg_id::ECDSA_SHA384, of: hash::<Sha384> };
+const SHA512: Hash =
+    Hash { scheme: SignatureScheme::ECDSA_NISTP521_SHA512, id: alg_id::ECDSA_SHA512, of: hash::<Sha512> };
 
 fn hash<D: Digest>(message: &[u8]) -> Vec<u8> {
     D::digest(message).to_vec()
 }
 
-impl SignatureVerificationAlgorithm for EcdsaP521 {
+#[derive(Debug)]
+struct Ecdsa {
+    curve: Curve,
+    hash: Hash,
+}
+
+/// P-521 must be the first curve with SHA-512, because TLS 1.3 allows no other for that scheme.
+static MORE_ECDSA: [Ecdsa; 5] = [
+    Ecdsa { curve: Curve::P521, hash: SHA256 },
+    Ecdsa { curve: Curve::P521, hash: SHA384 },
+    Ecdsa { curve: Curve::P521, hash: SHA512 },
+    Ecdsa { curve: Curve::P384, hash: SHA512 },
+    Ecdsa { curve: Curve::P256, hash: SHA512 },
+];
+
+impl SignatureVerificationAlgorithm for Ecdsa {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        let verify = || {
-            VerifyingKey::from_sec1_bytes(key)?
-                .verify_prehash(&(self.hash)(message), &Signature::from_der(signature)?)
+        let digest = (self.hash.of)(message);
+        let verify = || match self.curve {
+            Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(key)?
+                .verify_prehash(&digest, &p256::ecdsa::Signature::from_der(signature)?),
+            Curve::P384 => p384::ecdsa::VerifyingKey::from_sec1_bytes(key)?
+                .verify_prehash(&digest, &p384::ecdsa::Signature::from_der(signature)?),
+            Curve::P521 => p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?
+                .verify_prehash(&digest, &Signature::from_der(signature)?),
         };
         verify().map_err(|_| InvalidSignature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        alg_id::ECDSA_P521
+        match self.curve {
+            Curve::P256 => alg_id::ECDSA_P256,
+            Curve::P384 => alg_id::ECDSA_P384,
+            Curve::P521 => alg_id::ECDSA_P521,
+        }
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.id
+        self.hash.id
     }
 }
