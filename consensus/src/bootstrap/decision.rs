@@ -94,6 +94,8 @@ pub fn decide(facts: &Facts) -> Step {
         Directory::Damaged { cluster_id, may_fetch, .. } => {
             match find_led(facts, |_, cluster| cluster.plan.cluster_id == *cluster_id) {
                 Some(_) => Step::SetAside,
+                // A node that knows nobody, and that nobody calls, may be the only member.
+                None if facts.has_waited && facts.peers.is_empty() => Step::Refuse(WaitReason::NoMajority),
                 // A node that keeps its vote stays. If it exited, too, it might never run at the same time as its donor.
                 None if facts.has_waited && !may_fetch => Step::Refuse(WaitReason::NoMajority),
                 None => Step::Wait(WaitReason::NoMajority),

@@ -309,8 +309,9 @@ fn begin(
     let members = members.filter(|members| members.cluster_id == cluster_id);
     let former_id = marked.former_id.or(identity.and_then(|identity| identity.node_id));
     let former_id = former_id.or(members.as_ref().map(|members| members.node_id));
-    let peers = members.map_or_else(|| marked.peers.clone(), |members| members.peers());
-    if peers.is_empty() && others.is_empty() {
+    let peers = members.as_ref().map_or_else(|| marked.peers.clone(), Members::peers);
+    // A node that has lost its list of members learns of them when they call it.
+    if members.is_some() && peers.is_empty() && others.is_empty() {
         return Err(refused("no other member is known"));
     }
     let window_ms = u64::try_from(WINDOW.as_millis()).unwrap_or(u64::MAX);

@@ -50,6 +50,20 @@ fn killed_at_each_step_of_a_quarantine() {
     assert_eq!(cluster.must_get(victim, "k").as_deref(), Some("v"));
 }
 
+/// The command of the first node names no peers, so only the leader's calls tell it where its cluster is.
+#[test]
+fn rebuilt_without_its_list_of_members() {
+    let mut cluster = Cluster::start_plan(&plan(3));
+    let id = cluster.status(0).id().unwrap();
+    cluster.must_put(0, "k", "v");
+    cluster.kill9(0);
+    flip_one(&cluster.nodes[0].data, "members.json");
+    fs::remove_dir_all(cluster.nodes[0].data.join("wal")).unwrap();
+    supervise(&mut cluster, 0, id, "without its list of members");
+    wait_healthy(&cluster, 0);
+    assert_eq!(cluster.must_get(0, "k").as_deref(), Some("v"));
+}
+
 /// If the data are damaged again before the rebuild is complete, the first quarantined data are kept: the peers may
 /// have lost theirs.
 #[test]
