@@ -51,11 +51,7 @@ impl Check {
     /// [`Failure`], also if the data are damaged.
     pub fn run(self) -> Result<(), Failure> {
         let refused = |reason: &str| Failure::Other(format!("{}: {reason}", self.data_dir.display()));
-        let places = [self.data_dir.clone(), Layout::of(&self.data_dir).own_dir()];
-        let dir = places
-            .into_iter()
-            .find(|dir| has_data(dir))
-            .ok_or_else(|| refused("it is not a data directory"))?;
+        let dir = find_data(&self.data_dir).ok_or_else(|| refused("it is not a data directory"))?;
         let _lock = lock_for_reading(&dir)?;
         if lacks_format(&dir, "identity.json").unwrap_or(false) {
             return Err(refused("release 0.1.0 wrote these data: start the node once, which converts them"));
@@ -149,4 +145,9 @@ fn advise(found: &Inspection) -> &'static str {
         Remedy::Rebuild => REBUILD,
         Remedy::Keep => KEEP,
     }
+}
+
+/// Returns the folder with the node's files. In etcd mode, that is below the directory that the operator names.
+pub(super) fn find_data(given: &Path) -> Option<PathBuf> {
+    [given.to_owned(), Layout::of(given).own_dir()].into_iter().find(|dir| has_data(dir))
 }

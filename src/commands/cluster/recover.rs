@@ -9,7 +9,7 @@ use vaultdb_consensus::offline::{Survivor, SurvivorFacts};
 use vaultdb_kv::MemberAddr;
 use vaultdb_storage::LogId;
 
-use crate::commands::cluster::check::show_entry;
+use crate::commands::cluster::check::{find_data, show_entry};
 use crate::commands::node_args::NewClusterArgs;
 use crate::commands::output::{confirm, print};
 use crate::data_dir_lock::DataDirLock;
@@ -32,6 +32,10 @@ The node keeps its addresses unless you pass -haddr, -raddr or the --advertise f
 interrupted, run it again.
 
 Exit codes: 0 done, 2 usage or configuration, 70 the data is damaged, 1 anything else.";
+const NEXT_STEPS: &str =
+    "Start the node without -join; then empty the directories of the others and let them join it.";
+const NEXT_STEPS_IN_ETCD_MODE: &str =
+    "Start the node; then empty the directory of each other member, run `etcdctl member add`, and start it.";
 
 #[derive(Debug, Parser)]
 #[command(about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
@@ -48,11 +52,15 @@ pub struct RecoverArgs {
 
 impl RecoverArgs {
     pub fn run(self, env: Vec<(OsString, OsString)>) -> Result<(), Failure> {
-        let (bump_revision, mut config) = (self.cluster.bump_revision, self.cluster.config(env)?);
+        let bump_revision = self.cluster.bump_revision;
+        let mut config = self.cluster.config(env)?;
         if !config.data_dir.is_dir() {
             // Taking the lock would create it.
             return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
         }
+        let of_etcd_mode = find_data(&config.data_dir).filter(|found| *found != config.data_dir);
+        let next_steps = if of_etcd_mode.is_some() { NEXT_STEPS_IN_ETCD_MODE } else { NEXT_STEPS };
+        config.data_dir = of_etcd_mode.unwrap_or(config.data_dir);
         let shares = Memory::of(&config)?.shares;
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
         let (store, log) = (store_options(&shares), log_options(&config, &shares));
@@ -74,10 +82,7 @@ impl RecoverArgs {
             )));
         }
         let cluster_id = survivor.force_new_cluster(&addr, bump_revision)?;
-        print(format!(
-            "new cluster_id: {cluster_id}\nStart the node without -join; then empty the directories of the \
-             others and let them join it.\n"
-        ))
+        print(format!("new cluster_id: {cluster_id}\n{next_steps}\n"))
     }
 }
 
