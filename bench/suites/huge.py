@@ -1,6 +1,6 @@
 """Loads far more data into three nodes than they have memory, then overwrites, compacts, backs up, kills all, and replaces a disk.
 
-Needs Docker, which limits the memory of the nodes.
+Needs Docker, which limits the memory of the nodes. Their logs stay in target/bench/huge.
 """
 
 import argparse
@@ -100,10 +100,15 @@ class Huge:
     def step(self, name: str) -> Iterator[None]:
         """Records what a step has cost, and fails if a node then lacks a key."""
         self.leader = self.cluster.wait_leader()
-        begin, term, slow_syncs = time.monotonic(), self.term(), self.slow_syncs()
+        begin = time.monotonic()
+        term = self.term()
+        slow_syncs = self.slow_syncs()
         try:
             yield
         finally:
+            # The logs explain an election, but they are deleted with the data.
+            for node in range(NODES):
+                shutil.copy(self.cluster.log(node), self.args.data)
             # This fails with the log if a node has died.
             peak = max(peak for _, peak in self.cluster.memory_mib())
         costs = [
