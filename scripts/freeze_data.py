@@ -26,6 +26,7 @@ from urllib.parse import quote
 sys.path.append(str(Path(__file__).resolve().parent / "lib"))
 
 import clusters
+import command_lines
 import programs
 from endpoint import Endpoint
 
@@ -84,7 +85,7 @@ class Cluster:
         return programs.output(self.binary, *args, cwd=self.directory, env=self.env).strip()
 
     def start(self, node: int, *flags: str) -> None:
-        args = ["-id", f"node{node}", "-haddr", f"{HOST}:{HTTP_PORT + node}", "-raddr", f"{HOST}:{RAFT_PORT + node}", *flags]
+        args = [*command_lines.native(f"node{node}", f"{HOST}:{HTTP_PORT + node}", f"{HOST}:{RAFT_PORT + node}"), *flags]
         args += ["-join", f"{HOST}:{HTTP_PORT + self.first}"] if node != self.first else []
         args += ["--etcd-addr", f"{HOST}:{ETCD_PORT + node}", "--zone", f"zone{node}", "--cluster-secret-file", "secret"]
         # The directory is relative, so that no file has a path of this machine.

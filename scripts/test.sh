@@ -37,7 +37,8 @@ tier_test_more() {
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not release_0_5_0'
     step   conformance      15 on_debug tests/conformance/run.sh -m 'not long'
-    step   operator         15 on_debug tests/operator/run.sh --sequences 6 --seed 1 --jobs 3
+    step   mixed-faults     15 on_debug tests/faults/run.sh mixed --mode native --sequences 6 --jobs 3
+    step   runbooks         10 on_debug tests/faults/run.sh runbooks --sequences 6 --jobs 3
     step   control-plane    20 on_debug tests/kubernetes/run.sh test_control_plane.py
     step   compose          15 on_debug tests/compose/run.sh
 }
@@ -60,9 +61,10 @@ tier_release_check() {
     step   conformance      30 on_debug tests/conformance/run.sh
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
     step   etcd-from-0.5.0  40 on_debug etcd_tests_with_0_5_0
-    step   runbooks         45 on_debug tests/etcd/run.sh test_mode_operator.py --sequences 200 --seed "${SEED:-$(date +%s)}"
+    step   runbooks         45 on_debug tests/faults/run.sh runbooks --sequences 200 --jobs 6 --seed "${SEED:-$(date +%s)}"
     step   takeovers        20 on_debug tests/etcd/run.sh test_takeover.py --takeovers 30 --seed "${SEED:-$(date +%s)}"
-    step   operator         60 on_debug tests/operator/run.sh --sequences 200 --seed "${SEED:-$(date +%s)}" --jobs 6
+    step   mixed-faults     60 on_debug mixed_faults native
+    step   mixed-etcd-mode  60 on_debug mixed_faults etcd
     step   kubernetes       30 on_debug tests/kubernetes/run.sh --ignore test_control_plane.py
     step   kubernetes-suite 60 on_debug tests/peer_suites/run.sh kubernetes
     step   etcd-suite       90 on_debug tests/peer_suites/run.sh etcd
@@ -71,8 +73,9 @@ tier_release_check() {
     step   demo             20 on_debug demo --processes --fast
     step   demo-containers  20 on_debug demo --compose
     step   compose          45 on_debug tests/compose/run.sh --full
-    step   combined-faults  30 on_debug tests/combined_faults/run.sh
-    step   damage           90 on_debug tests/damage_matrix/run.sh
+    step   limits           30 on_debug tests/faults/run.sh limits --seed 9,15,56 --jobs 2
+    step   damage           90 on_debug tests/faults/run.sh damage --mode native
+    step   damage-etcd-mode 30 on_debug tests/faults/run.sh damage --mode etcd --only flipped
     step   packages         90 on_release deploy/tests/run.sh
     step   cost             60 on_release cost_of_processes
     step   memory           90 on_release tests/memory_limits/run.sh --full
@@ -109,6 +112,8 @@ etcd_tests_with_0_5_0() {
     scripts/previous-release.sh 0.5.0
     tests/etcd/run.sh -m release_0_5_0
 }
+
+mixed_faults() { tests/faults/run.sh mixed --mode "$1" --sequences 200 --jobs 6 --seed "${SEED:-$(date +%s)}"; }
 
 python_tests() {
     for folder; do PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s "$folder"; done

@@ -142,7 +142,7 @@ jobs:
             an archive on a full disk
             a migration on a full disk
             system calls of real processes
-            combined-faults
+            limits
             pods
 
   release:

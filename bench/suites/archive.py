@@ -90,7 +90,7 @@ def restore(args: argparse.Namespace, cluster: clusters.Cluster) -> float:
     binary, *flags = cluster.command(0)
     if isinstance(cluster, clusters.Etcd):
         wanted = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
-        flags = [f"{name}={flags[flags.index(name) + 1]}" for name in wanted]
+        flags = [flag for flag in flags if flag.partition("=")[0] in wanted]
         command = [f"{binary}utl", "snapshot", "restore", os.path.join(cluster.directory, "snapshot"), *flags]
     else:
         command = [binary, "restore", args.archive, *flags]

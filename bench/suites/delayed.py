@@ -88,9 +88,8 @@ class VaultDb(Delayed, clusters.VaultDbAsEtcd):
 
 class Etcd(Delayed, clusters.Etcd):
     def command(self, node: int) -> list[str]:
-        command = super().command(node)
-        command[command.index("--listen-peer-urls") + 1] = f"http://{self.listen_address(node)}"
-        return self.on_disk(command)
+        # Of two values for a flag, etcd takes the last.
+        return self.on_disk([*super().command(node), f"--listen-peer-urls=http://{self.listen_address(node)}"])
 
     def place_leader(self) -> int:
         def is_placed() -> bool:

@@ -107,8 +107,7 @@ class Processes(clusters.BootstrappedVaultDb):
         for node, process in enumerate(self.processes):
             process.wait(timeout=clusters.STOP_SECONDS_MAX)
             shutil.rmtree(self.data(node))
-        binary, *flags = clusters.VaultDb.command(self, 0)
-        printed = execute([binary, "restore", self.archive, *flags], RESTORE_SECONDS_MAX, self.environment)
+        printed = execute([self.binary, "restore", self.archive, *self.own_arguments(0)], RESTORE_SECONDS_MAX, self.environment)
         with self.lock:
             self.restarts = dict.fromkeys(range(self.nodes), (0.0, False))
         return printed

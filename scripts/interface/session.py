@@ -13,6 +13,7 @@ from pathlib import Path
 from string import Template
 
 import clusters
+import command_lines
 from answers import TIMEOUT_SECONDS, Answer, Request, of_json_lines, over_grpc, over_http, protobuf
 from facts import Fact, parse_facts, words
 
@@ -90,8 +91,8 @@ class Session:
                 (self.directory / name).write_text(text.replace("\\n", "\n") + "\n")
                 return Answer(set())
             case ["start", name, *flags]:
-                addresses = ["-haddr", self.variables[name], "-raddr", self.variables[f"{name}_raft"]]
-                return self._start(name, {"at": name} | options, ["-id", name, *addresses, *flags], environment)
+                own = command_lines.native(name, self.variables[name], self.variables[f"{name}_raft"])
+                return self._start(name, {"at": name} | options, [*own, *flags], environment)
             case ["etcd", name, *flags]:
                 client, peer = (f"http://{self.variables[name + port]}" for port in ("_etcd", "_raft"))
                 environment |= {"ETCD_LISTEN_CLIENT_URLS": client, "ETCD_ADVERTISE_CLIENT_URLS": client}

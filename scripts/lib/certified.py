@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import clusters
+import command_lines
 import programs
 
 NODES = 3
@@ -90,9 +91,9 @@ class VaultDb(Store):
         if not secret.exists():
             secret.write_text(secrets.token_hex(32))
         return [
-            "-id", f"node{node}", "-haddr", self.address(node, self.http_port), "-raddr", self.address(node, self.peer_port),
+            *command_lines.native(f"node{node}", self.address(node, self.http_port), self.address(node, self.peer_port)),
             "--etcd-addr", self.address(node, self.client_port), "--cluster-secret-file", str(secret),
-            "--bootstrap-expect", str(NODES), "--peers", ",".join(self.address(peer, self.http_port) for peer in range(NODES)),
+            *command_lines.bootstrap([self.address(peer, self.http_port) for peer in range(NODES)]),
             "--tls-ca", file("ca.pem"), "--tls-cert", file("server.pem"), "--tls-key", file("server.key"),
             "--tls-client-ca", file("ca.pem"), "--client-cert-grants", "all", f"{self.directory}/node{node}",
         ]
@@ -104,15 +105,12 @@ class Etcd(Store):
     peer_port = 16000
 
     def flags(self, node: int) -> list[str]:
-        peers = [f"https://{self.address(peer, self.peer_port)}" for peer in range(NODES)]
-        files = {"cert-file": "server.pem", "key-file": "server.key", "trusted-ca-file": "ca.pem"}
+        peers = {f"node{peer}": f"https://{self.address(peer, self.peer_port)}" for peer in range(NODES)}
+        name = f"node{node}"
         return [
-            "--name", f"node{node}", "--data-dir", f"{self.directory}/node{node}",
-            "--listen-client-urls", self.etcd_url(node), "--advertise-client-urls", self.etcd_url(node),
-            "--listen-peer-urls", peers[node], "--initial-advertise-peer-urls", peers[node],
-            "--initial-cluster", ",".join(f"node{peer}={url}" for peer, url in enumerate(peers)),
-            *(f"--{port}{flag}={self.certificates.file(name)}" for port in ("", "peer-") for flag, name in files.items()),
-            "--client-cert-auth", "--peer-client-cert-auth",
+            *command_lines.etcd(name, f"{self.directory}/{name}", self.etcd_url(node), peers[name]),
+            command_lines.initial_cluster(peers),
+            *command_lines.etcd_tls(*map(self.certificates.file, ("server.pem", "server.key", "ca.pem"))),
             # As kubeadm sets it.
             "--experimental-watch-progress-notify-interval=5s",
         ]

@@ -14,6 +14,7 @@ import subprocess
 import time
 import urllib.parse
 
+import command_lines
 from endpoint import Endpoint
 
 START_SECONDS_MAX = 60
@@ -236,11 +237,14 @@ class VaultDb(Cluster):
     node_name = "node"
 
     def command(self, node: int) -> list[str]:
-        join = ["-join", f":{self.client_port}"] if node else []
-        return [
-            self.binary, "-id", f"{self.node_name}{node}", "-haddr", self.endpoint(node),
-            "-raddr", f"localhost:{self.peer_port + node}", *join, os.path.join(self.directory, f"node{node}"),
-        ]
+        return [self.binary, *self.peer_flags(node), *self.own_arguments(node)]
+
+    def own_arguments(self, node: int) -> list[str]:
+        flags = command_lines.native(f"{self.node_name}{node}", self.endpoint(node), f"localhost:{self.peer_port + node}")
+        return [*flags, os.path.join(self.directory, f"node{node}")]
+
+    def peer_flags(self, node: int) -> list[str]:
+        return ["-join", f":{self.client_port}"] if node else []
 
     def status(self, node):
         return ask(self.url(node, "/status"))
@@ -268,12 +272,8 @@ class VaultDb(Cluster):
 class BootstrappedVaultDb(VaultDb):
     """All nodes start at the same time with the same flags and form the cluster by themselves."""
 
-    def command(self, node: int) -> list[str]:
-        peers = ",".join(self.endpoint(number) for number in range(self.nodes))
-        return [
-            self.binary, "-id", f"{self.node_name}{node}", "-haddr", self.endpoint(node), "-raddr", f"localhost:{self.peer_port + node}",
-            "--bootstrap-expect", str(self.nodes), "--peers", peers, os.path.join(self.directory, f"node{node}"),
-        ]
+    def peer_flags(self, node: int) -> list[str]:
+        return command_lines.bootstrap([self.endpoint(number) for number in range(self.nodes)])
 
 
 class SecureVaultDb(BootstrappedVaultDb):
@@ -341,17 +341,10 @@ class Etcd(Cluster):
     etcd_endpoint = endpoint
 
     def command(self, node: int) -> list[str]:
-        def peer(number):
-            return f"http://127.0.0.1:{self.peer_port + number}"
-
-        client = f"http://127.0.0.1:{self.client_port + node}"
-        members = ",".join(f"node{number}={peer(number)}" for number in range(self.nodes))
-        return [
-            self.binary, "--name", f"node{node}", "--data-dir", os.path.join(self.directory, f"node{node}"),
-            "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peer(node), "--initial-advertise-peer-urls", peer(node),
-            "--initial-cluster", members, "--initial-cluster-state", "new", "--log-level", "error",
-        ]
+        peers = {f"node{number}": f"http://127.0.0.1:{self.peer_port + number}" for number in range(self.nodes)}
+        name = f"node{node}"
+        own = command_lines.etcd(name, os.path.join(self.directory, name), f"http://127.0.0.1:{self.client_port + node}", peers[name])
+        return [self.binary, *own, command_lines.initial_cluster(peers), "--log-level", "error"]
 
     def leader(self):
         return etcd_leader({node: self.url(node, "") for node in range(self.nodes)})

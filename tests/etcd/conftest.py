@@ -12,8 +12,7 @@ BACKGROUND_NICENESS = 5
 
 
 def pytest_addoption(parser):
-    parser.addoption("--seed", type=int, default=1, help="of the random requests and runbooks")
-    parser.addoption("--sequences", type=int, default=6, help="number of random sequences of runbooks")
+    parser.addoption("--seed", type=int, default=1, help="of the random requests and takeovers")
     parser.addoption("--takeovers", type=int, default=2, help="number of takeovers while leases expire")
     parser.addoption("--requests", type=int, default=50_000, help="number of random requests")
 

@@ -16,6 +16,7 @@ from typing import Any
 
 import certified
 import clusters
+import command_lines
 import programs
 import pytest
 from endpoint import Endpoint
@@ -25,7 +26,7 @@ import servers
 ETCD = str(servers.ETCD_RELEASE / "etcd")
 ETCDUTL = str(servers.ETCD_RELEASE / "etcdutl")
 CLIENT, PEER, METRICS, HTTP = 22379, 22380, 22381, 22382
-EXISTING = "--initial-cluster-state=existing"
+EXISTING = command_lines.EXISTING
 USAGES = {"peer": "serverAuth,clientAuth", "root": "clientAuth", "ada": "clientAuth"}
 
 
@@ -58,18 +59,12 @@ class Launcher:
         return f"{self.scheme}://{host(number)}:{port}"
 
     def cluster(self, *numbers: int) -> str:
-        return "--initial-cluster=" + ",".join(f"m{number}={self.url(number, PEER)}" for number in numbers)
+        return command_lines.initial_cluster({f"m{number}": self.url(number, PEER) for number in numbers})
 
     def flags(self, number: int) -> list[str]:
-        client, peer = self.url(number), self.url(number, PEER)
-        flags = {
-            "name": f"m{number}", "data-dir": f"m{number}", "listen-client-urls": client, "advertise-client-urls": client,
-            "listen-peer-urls": peer, "initial-advertise-peer-urls": peer, "listen-metrics-urls": f"http://{host(number)}:{METRICS}",
-        }
-        for side in ("", "peer-") if self.scheme == "https" else ():
-            files = {"cert-file": "peer.pem", "key-file": "peer.key", "trusted-ca-file": "ca.pem", "client-cert-auth": "true"}
-            flags |= {side + name: value for name, value in files.items()}
-        return [f"--{name}={value}" for name, value in flags.items()]
+        own = command_lines.etcd(f"m{number}", f"m{number}", self.url(number), self.url(number, PEER))
+        tls = command_lines.etcd_tls("peer.pem", "peer.key", "ca.pem") if self.scheme == "https" else []
+        return [*own, f"--listen-metrics-urls=http://{host(number)}:{METRICS}", *tls]
 
     def spawn(self, number: int, command: list[str], **variables: str) -> None:
         (self.home / f"m{number}.log").write_text("")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs tests/etcd, which compares VaultDB with etcd and uses etcd's clients. docs/internals/testing.md explains the tests.
-# VAULTDB_BINARY=target/debug/vaultdb tests/etcd/run.sh [--seed N] [--requests N] [--sequences N] [--takeovers N] [ARGUMENTS OF PYTEST]
+# VAULTDB_BINARY=target/debug/vaultdb tests/etcd/run.sh [--seed N] [--requests N] [--takeovers N] [ARGUMENTS OF PYTEST]
 set -euo pipefail
 
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"

@@ -5,9 +5,10 @@ import contextlib
 import certified
 import control_plane
 import pytest
+from networks import Network
 
 import paths
-from network import Network
+from hosts import Hosts
 
 
 def pytest_addoption(parser):
@@ -23,7 +24,7 @@ def pytest_configure(config):
 @pytest.fixture(scope="session")
 def network():
     with contextlib.closing(Network()) as created:
-        yield created
+        yield Hosts(created)
 
 
 @pytest.fixture(scope="session")

@@ -42,7 +42,7 @@ def paused(store, node):
 
 def cut_off(store, node):
     store.hosts.cut_off(node)
-    return outage(lambda: store.hosts.reconnect(node))
+    return outage(store.hosts.reconnect_all)
 
 
 def wait_leader(store, among=range(NODES)):

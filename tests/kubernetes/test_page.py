@@ -6,11 +6,11 @@ import secrets
 import shlex
 
 import control_plane
+import networks
 import pages
 import programs
 import pytest
 
-import network
 import paths
 
 SECTIONS = pages.sections(paths.ROOT / "docs/etcd/kubernetes.md")
@@ -64,7 +64,7 @@ def confine_kubeadm(home):
 def test_kubeadm_accepts_the_cluster(home):
     section, replacements = SECTIONS["Set up a cluster with kubeadm"], {"/etc/kubernetes": f"{home}/kubernetes"}
     for address in MACHINES:
-        network.ip(f"address replace {address}/32 dev lo")
+        networks.ip(f"address replace {address}/32 dev lo")
     (home / "cluster-secret").write_text(secrets.token_hex(32))
     (home / "kubeadm.yaml").write_text(pages.code(section, "yaml", replacements) + confine_kubeadm(home))
     with shell(section, replacements, home) as printed:

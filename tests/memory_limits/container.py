@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import clusters
+import command_lines
 import docker_cli
 from endpoint import Endpoint
 
@@ -37,9 +38,9 @@ class Node(Endpoint):
         self.etcd = Endpoint(HOST, etcd, WAIT_SECONDS_MAX, headers={"grpc-timeout": "60S"})
         self.pid, self.peak_mib = 0, 0
         self.removed = threading.Event()
-        addresses = ["-haddr", f"{HOST}:{http}", "-raddr", f"{HOST}:{raft}", "--etcd-addr", f"{HOST}:{etcd}"]
+        own = command_lines.native(f"node{http}", f"{HOST}:{http}", f"{HOST}:{raft}")
         # The data is in a volume: files in a tmpfs would count as memory. A volume at /var/tmp is writable for every user.
-        command = ["/vaultdb", "-id", f"node{http}", *addresses, *flags, "/var/tmp/data"]
+        command = ["/vaultdb", *own, "--etcd-addr", f"{HOST}:{etcd}", *flags, "/var/tmp/data"]
         options = ["-v", f"{binary}:/vaultdb:ro", "-v", "/var/tmp", "-e", f"VAULTDB_VALUE_BYTES_MAX={value_bytes_max}"]
         # Without root, the test can stop only the threads of its own user.
         options.append(f"--user={os.getuid()}:{os.getgid()}")

@@ -11,7 +11,7 @@ import programs
 
 import images
 from machine import Machine
-from network import Network
+from pod_network import PodNetwork, Subnets
 
 KUBEADM_API = "kubeadm.k8s.io/v1beta4"
 # What the operator copies to a further machine of the control plane.
@@ -56,7 +56,7 @@ def kubelet_settings(dns: str) -> dict[str, Any]:
 
 
 class Cluster:
-    def __init__(self, network: Network, directory: Path, etcd: images.Image, stack: contextlib.ExitStack) -> None:
+    def __init__(self, network: PodNetwork, directory: Path, etcd: images.Image, stack: contextlib.ExitStack) -> None:
         self.network, self.directory, self.etcd, self.stack = network, directory, etcd, stack
         self.machines: list[Machine] = []
 
@@ -138,9 +138,9 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def start(network: Network, directory: Path, etcd: images.Image) -> Iterator[Cluster]:
+def start(subnets: Subnets, directory: Path, etcd: images.Image) -> Iterator[Cluster]:
     with contextlib.ExitStack() as stack:
-        stack.enter_context(network.bridge())
+        network = stack.enter_context(contextlib.closing(PodNetwork(subnets)))
         cluster = Cluster(network, directory, etcd, stack)
         try:
             cluster.init()

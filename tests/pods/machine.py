@@ -1,21 +1,20 @@
 """A machine for a kubelet: namespaces and cgroups of its own, with containerd. `close` leaves only its directory behind."""
 
-import contextlib
 import json
 import os
 import select
 import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import clusters
 import programs
+from cgroups import own_cgroups, remove_cgroup
 
 import images
 import paths
-from network import BRIDGE, Network
+from pod_network import PodNetwork
 
 NAMESPACES = ["--net", "--mount", "--cgroup", "--uts", "--ipc", "--pid"]
 # All that a machine finds of the computer's programs. Not systemctl or modprobe, which kubeadm and the kubelet would call.
@@ -37,26 +36,9 @@ cni = {{bin_dir = "{cni}", conf_dir = "/etc/cni/pods"}}
 """
 
 
-def own_cgroups() -> Iterator[Path]:
-    """The directory of this process in each hierarchy."""
-    mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
-    for line in Path("/proc/self/cgroup").read_text().splitlines():
-        _, controllers, path = line.split(":", 2)
-        for _, target, kind, options, *_ in mounts:
-            if (kind == "cgroup" and controllers.split(",")[0] in options.split(",")) or (kind == "cgroup2" and not controllers):
-                yield Path(target + path)
-
-
-def remove_cgroup(cgroup: Path) -> bool:
-    """Fails while a process in it is still exiting."""
-    with contextlib.suppress(OSError):
-        for directory, *_ in os.walk(cgroup, topdown=False):
-            os.rmdir(directory)
-    return not cgroup.exists()
-
-
 class Machine:
-    def __init__(self, host: int, network: Network, directory: Path) -> None:
+    def __init__(self, host: int, network: PodNetwork, directory: Path) -> None:
+        self.number = host
         self.name, self.address, self.network, self.directory = f"machine{host}", network.address(host), network, directory
         self.variables = programs.environment(directory) | {
             "PATH": f"{directory}/bin", "TMPDIR": f"{directory}/tmp", "KUBECONFIG": "/etc/kubernetes/admin.conf",
@@ -85,7 +67,7 @@ class Machine:
         for process in self.processes:
             process.wait(programs.WAIT_SECONDS_MAX)
         programs.wait_until("the cgroups are removed", lambda: all(map(remove_cgroup, self.cgroups)))
-        programs.run("ip", "link", "delete", self.name)
+        self.network.remove_port(self.number)
 
     def link_programs(self) -> None:
         found = [Path(path) for path in map(shutil.which, SYSTEM_PROGRAMS) if path]
@@ -108,10 +90,7 @@ class Machine:
                 (cgroup / "cpu.shares").write_text(str(CPU_SHARES))
 
     def connect(self) -> None:
-        programs.output("ip", "link", "add", self.name, "master", BRIDGE, "up", "type", "veth", "peer", "eth0", "netns", self.pid)
-        self.output(*self.network.assign(self.address, "eth0"))
-        for line in ("link set lo up", "link set eth0 up", f"route add default via {self.network.tests}"):
-            self.output("ip", *line.split())
+        self.network.connect(self.number, self.pid)
         for setting in ("ipv4/ip_forward", "bridge/bridge-nf-call-iptables"):
             self.write(f"/proc/sys/net/{setting}", "1")
         if self.network.is_ipv6:

@@ -9,7 +9,7 @@ import pytest
 import bucket
 import images
 import kubeadm
-import network
+import pod_network
 import paths
 from release import Release
 
@@ -21,7 +21,7 @@ BACKUP_RECIPIENT = BACKUP_KEY.split("# public key: ")[1].split()[0]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with kubeadm.start(network.IPV4, tmp_path_factory.mktemp("chart"), images.VAULTDB_AS_ETCD) as started:
+    with kubeadm.start(pod_network.IPV4, tmp_path_factory.mktemp("chart"), images.VAULTDB_AS_ETCD) as started:
         yield started
 
 
@@ -107,7 +107,7 @@ def test_the_chart_and_the_manifest_restore_from_the_archive(cluster, release, t
         assert cluster_id() != before
 
     home = cluster.first.directory
-    with bucket.serve(cluster.network.tests, tmp_path) as variables:
+    with bucket.serve(cluster.network.own_address, tmp_path) as variables:
         (home / "s3.env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
         (home / "backup.key").write_text(BACKUP_KEY)
         release.follow_page("Back up", {"age1…": BACKUP_RECIPIENT})

@@ -4,13 +4,13 @@ import pytest
 
 import images
 import kubeadm
-import network
+import pod_network
 from release import Release
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    with kubeadm.start(network.IPV6, tmp_path, images.ETCD) as started:
+    with kubeadm.start(pod_network.IPV6, tmp_path, images.ETCD) as started:
         yield started
 
 

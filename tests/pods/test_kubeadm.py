@@ -8,7 +8,7 @@ import pytest
 
 import images
 import kubeadm
-import network
+import pod_network
 import paths
 from witness import Witness
 
@@ -18,7 +18,7 @@ PKI = "/etc/kubernetes/pki/etcd"
 
 @pytest.fixture
 def cluster(request, tmp_path):
-    with kubeadm.start(network.IPV4, tmp_path, request.param) as started:
+    with kubeadm.start(pod_network.IPV4, tmp_path, request.param) as started:
         yield started
 
 

@@ -2,6 +2,10 @@
 
 import os
 import stat
+import time
+
+# The promises of a voter are in these files. A majority that has lost them needs an operator.
+VITAL_FILES = ("identity", "last-segment")
 
 
 def used(path):
@@ -60,7 +64,7 @@ WAYS = {
     "zeroed": zero,
     "deleted": lambda path, _: path.unlink(),
     "older": lambda path, older: path.write_bytes(older),
-    # See unreadable.c.
+    # See scripts/lib/faulty_disk.c.
     "eio": lambda path, _: path.chmod(path.stat().st_mode | stat.S_ISVTX),
 }
 
@@ -68,3 +72,18 @@ WAYS = {
 def older_content(kind, directory):
     """A table never changes, so another one stands for what its blocks held before."""
     return (tables(directory)[-2] if kind == "table" else FILES[kind](directory)).read_bytes()
+
+
+class Scrubs:
+    """Tells when a node must have found the damage that it has now."""
+
+    def __init__(self, node):
+        self.node = node
+        self.since = time.time()
+        self.ends = set()
+
+    def have_verified_all(self):
+        if (end := self.node.last_scrub()) > self.since:
+            self.ends.add(end)
+        # The first verification that ends may have begun before the damage.
+        return len(self.ends) >= 2

@@ -7,10 +7,11 @@ from pathlib import Path
 import clusters
 import programs
 from clusters import Failed
+from nodes import NativeNode, Node
 
 import advice
-from cluster import WAIT_SECONDS_MAX, Cluster
-from nodes import Node
+from mixed.cluster import Cluster
+from mixed.plan import FIRST
 
 # For this long, the operator watches a cluster without a leader whose majority may be lost.
 PATIENCE_SECONDS = 4
@@ -21,10 +22,12 @@ READER_NUMBER = 20
 
 class Remedies:
     def __init__(self, cluster: Cluster, has_clients: bool) -> None:
-        self.cluster, self.has_clients = cluster, has_clients
-        self.site, self.harm, self.ledger = cluster.site, cluster.harm, cluster.ledger
+        self.cluster = cluster
+        self.has_clients = has_clients
+        self.site = cluster.site
+        self.harm = cluster.harm
+        self.clients = cluster.clients
         self.followed: set[str] = set()
-        self.scrubs: dict[str, set[float]] = {}
         self.led_at = self.alone_at = time.monotonic()
 
     def make_whole(self) -> None:
@@ -34,8 +37,8 @@ class Remedies:
             self.add_removed_node(cluster.nodes[name])
         cluster.wait("the removed nodes are back", self.take_a_step)
         for node in cluster.members():
-            cluster.wait(f"{node.name} takes a write", lambda node=node: self.ledger.write(node, cluster.id))
-            cluster.wait(f"{node.name} serves all keys", lambda node=node: self.ledger.is_served_by(node, cluster.id))
+            cluster.wait(f"{node.name} takes a write", lambda node=node: self.clients.write(node, cluster.id))
+            cluster.wait(f"{node.name} serves all keys", lambda node=node: self.clients.find_all_keys(node, cluster.id))
 
     def take_a_step(self) -> bool:
         """Returns whether nothing is left to do."""
@@ -75,14 +78,10 @@ class Remedies:
 
     def has_verified_data(self) -> bool:
         """Damage that nobody has found yet would add to that of the next round."""
-        for name, flipped_at in list(self.harm.flipped_at.items()):
-            ends = self.scrubs.setdefault(name, set())
-            if (end := self.cluster.nodes[name].last_scrub()) > flipped_at:
-                ends.add(end)
-            # The first verification that ends may have begun before the damage.
-            if len(ends) >= 2:
-                del self.harm.flipped_at[name]
-        return not self.harm.flipped_at.keys() - self.harm.removed
+        for name, scrubs in list(self.harm.unverified.items()):
+            if scrubs.have_verified_all():
+                del self.harm.unverified[name]
+        return not self.harm.unverified.keys() - self.harm.removed
 
     def add_removed_node(self, node: Node) -> None:
         cluster = self.cluster
@@ -96,8 +95,11 @@ class Remedies:
         nodes = [cluster.nodes[name] for name, view in cluster.views.items() if view.cluster_id != cluster.id]
         if not any(node.name in self.harm.removed_as_dead and node.has_quorum() for node in nodes):
             return
+        # A node may still be joining that cluster. It would be left behind without a quorum.
+        if any(node.name not in cluster.views and node.name not in self.harm.dismissed for node in cluster.members()):
+            return
         self.followed.add("saved a cluster of a removed node")
-        with self.ledger.paused_clients():
+        with self.clients.paused():
             if self.has_clients:
                 for node in nodes:
                     self.save_keys(node)
@@ -121,44 +123,45 @@ class Remedies:
 
     def save_keys(self, node: Node) -> None:
         """Also restores the backup, to see which writes it has."""
-        cluster, backup = self.cluster, self.site.disks / "saved.backup"
-        cluster.note(f"vaultdb backup save --from {node.address}")
-        programs.succeeded(self.site.run("backup", "save", backup, "--from", node.address))
-        reader = Node(self.site, "reader", READER_NUMBER)
-        security = ["--insecure"] if self.site.network else []
-        programs.succeeded(self.site.run("restore", backup, *reader.identity, *security, reader.data))
-        reader.start([])
-        self.ledger.excuse_saved(clusters.wait_until("the restored backup serves its keys", WAIT_SECONDS_MAX, reader.pairs))
+        backup = self.site.folder / "saved.backup"
+        self.cluster.note(f"vaultdb backup save --from {node.address}")
+        programs.succeeded(node.run("backup", "save", backup, "--from", node.address))
+        reader = NativeNode(self.site, "reader", READER_NUMBER)
+        reader.restore(backup)
+        reader.start()
+        seconds = self.cluster.supervisor.wait_seconds_max
+        self.clients.excuse_saved(clusters.wait_until("the restored backup serves its keys", seconds, reader.items))
         reader.stop()
         reader.wipe()
         backup.unlink()
 
     def recover(self) -> None:
         """Follows "More than half of the nodes are corrupt" and "The quorum is lost permanently" in docs/operate/recovery.md."""
-        cluster, harm = self.cluster, self.harm
+        cluster = self.cluster
+        harm = self.harm
         cluster.note("half of the voters or more have lost their identities or logs, and there is no leader")
         self.followed.add("recovered")
         kept = harm.settled_keys.union(*harm.keys_on_disk.values())
         for node in cluster.members():
             if node.name not in harm.damaged:
-                kept.update(cluster.wait(f"{node.name} serves stale reads", lambda node=node: node.pairs("stale", cluster.id)))
+                kept.update(cluster.wait(f"{node.name} serves stale reads", lambda node=node: node.items(cluster.id, is_stale=True)))
         for node in cluster.nodes.values():
             cluster.stop(node, is_clean=True)
-        self.ledger.excuse_all_but(kept)
+        self.clients.excuse_all_but(kept)
 
         survivor = self.choose_survivor()
         cluster.note(f"vaultdb recover --force-new-cluster -id {survivor.name}")
-        programs.succeeded(self.site.run("recover", "--force-new-cluster", "--yes", "-id", survivor.name, survivor.data))
+        programs.succeeded(advice.recover(survivor))
         if survivor.name in cluster.learners:
             cluster.learners.remove(survivor.name)
             cluster.voters.add(survivor.name)
-            survivor.usual_flags.remove("--learner")
+            survivor.usual_flags = survivor.join_flags(cluster.nodes[FIRST])
         cluster.joining = set(cluster.nodes)
         harm.forgetful.clear()
         harm.must_not_found.clear()
         cluster.leader_name = None
-        cluster.start(survivor, [])
-        cluster.id = cluster.wait("the survivor runs", survivor.view).cluster_id
+        cluster.supervisor.start(survivor, [])
+        cluster.follow(survivor)
         for node in cluster.nodes.values():
             if node is not survivor:
                 cluster.add_empty(node, survivor)
@@ -167,8 +170,8 @@ class Remedies:
         candidates = []
         for node in self.cluster.members():
             for directory in places_of_data(node):
-                found = advice.check(self.site, directory)
-                self.cluster.note(f"vaultdb check {directory.relative_to(self.site.disks)}: {found.text.splitlines()[:5]}")
+                found = advice.check(node, directory)
+                self.cluster.note(f"vaultdb check {directory.relative_to(self.site.folder)}: {found.text.splitlines()[:5]}")
                 if not found.has_intact_state or found.cluster_id not in (None, self.cluster.id):
                     continue
                 if not found.last_log:
@@ -179,12 +182,12 @@ class Remedies:
         _, name, directory = max(candidates)
         survivor = self.cluster.nodes[name]
         if directory != survivor.data:
-            original = directory.rename(self.site.disks / "original")
-            shutil.rmtree(survivor.data)
-            original.rename(survivor.data)
+            original = directory.rename(survivor.disk.path / "original")
+            shutil.rmtree(survivor.files)
+            original.rename(survivor.files)
         return survivor
 
 
 def places_of_data(node: Node) -> list[Path]:
     """A node that was in the middle of a rebuild has its original data in a folder of its directory."""
-    return [path for path in (node.data, node.data / "quarantined-first", node.data / "quarantined") if path.exists()]
+    return [path for path in (node.data, node.files / "quarantined-first", node.files / "quarantined") if path.exists()]

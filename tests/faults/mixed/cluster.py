@@ -1,24 +1,19 @@
-"""The nodes under a service manager, what has been done to them, and the rules that hold at every moment."""
+"""Knows what has been done to the nodes, and checks the rules that hold at every moment."""
 
-import collections
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-import clusters
 from clusters import Failed
+from nodes import Node
 
 import advice
-from ledger import Ledger
-from nodes import Node, Site, View
+from file_damage import Scrubs
+from mixed.clients import Clients
+from supervisor import Supervisor, View
 
-# This only bounds the test.
-WAIT_SECONDS_MAX = 60
-POLL_SECONDS = 0.1
 LOOK_SECONDS = 0.4
-RESTART_SECONDS = 0.5
-RESTARTS_MAX = 40
 
 
 @dataclass
@@ -27,51 +22,50 @@ class Harm:
 
     # Every node had these keys before the round.
     settled_keys: set[str] = field(default_factory=set)
-    # Their data were damaged or lost.
+    # The data of these nodes was damaged or lost.
     damaged: set[str] = field(default_factory=set)
-    # They may have lost their identity or the end of their log.
+    # These nodes may have lost their identity or the end of their log.
     forgetful: set[str] = field(default_factory=set)
-    # They are hung, cut off or switched off, until the faults end.
+    # These nodes are hung, full, cut off or switched off, until the faults end.
     unavailable: set[str] = field(default_factory=set)
-    # They were out of reach at some time while others may have had a quorum.
+    # These nodes were out of reach at some time while others may have had a quorum.
     absent: set[str] = field(default_factory=set)
     hung: set[str] = field(default_factory=set)
-    # The operator has asked for their removal, which not all members know yet.
+    # The operator has asked for the removal of these nodes, which not all members know yet.
     leaving: set[str] = field(default_factory=set)
     removed: set[str] = field(default_factory=set)
     removed_as_dead: set[str] = field(default_factory=set)
-    # They have exited and said that they were removed.
+    # These nodes have exited and said that they were removed.
     dismissed: set[str] = field(default_factory=set)
-    # Each has a flipped bit since this Unix time, and may not have found it yet.
-    flipped_at: dict[str, float] = field(default_factory=dict)
+    # These nodes have a damaged file, and may not have found it yet.
+    unverified: dict[str, Scrubs] = field(default_factory=dict)
     # These keys were on a node when it stopped, and its state is intact.
     keys_on_disk: dict[str, set[str]] = field(default_factory=dict)
-    # They have started empty and without peers, while a leader could call them.
+    # These nodes have started empty and without peers, while a leader could call them.
     must_not_found: set[str] = field(default_factory=set)
 
 
 class Cluster:
-    def __init__(self, site: Site, nodes: list[Node], learners: set[str], removes_dead_members: bool) -> None:
-        self.site, self.nodes, self.removes_dead_members = site, {node.name: node for node in nodes}, removes_dead_members
-        self.learners, self.voters = learners, set(self.nodes) - learners
-        # The leader does not list them in their roles yet, because they are new or were removed as dead.
+    def __init__(self, supervisor: Supervisor, learners: set[str], removes_dead_members: bool) -> None:
+        self.supervisor = supervisor
+        self.site = supervisor.site
+        self.note = supervisor.note
+        self.nodes = {node.name: node for node in supervisor.nodes}
+        self.removes_dead_members = removes_dead_members
+        self.learners = learners
+        self.voters = set(self.nodes) - learners
+        # The leader does not list these nodes in their roles yet, because they are new or were removed as dead.
         self.joining = set(self.nodes)
         self.id: str | None = None
-        self.ledger, self.harm = Ledger(), Harm()
+        self.clients = Clients()
+        self.harm = Harm()
         self.copies: list[Node] = []
         self.refused_copies: set[str] = set()
         self.views: dict[str, View] = {}
         self.missing_before: set[str] = set()
         self.leader_name: str | None = None
-        self.restarts: collections.Counter[str] = collections.Counter()
-        self.exited_at: dict[str, float] = {}
         self.looked_at = time.monotonic()
-
-    def note(self, step: str) -> None:
-        """The steps have the time of day in UTC, like the logs."""
-        now = time.time()
-        with (self.site.logs / "steps").open("a") as steps:
-            print(f"{time.strftime('%H:%M:%S', time.gmtime(now))}.{int(now % 1 * 1000):03} {step}", file=steps)
+        supervisor.excuses_exit = self.excuses_exit
 
     def members(self) -> list[Node]:
         return [node for name, node in self.nodes.items() if name not in self.harm.removed]
@@ -89,18 +83,17 @@ class Cluster:
         voters = self.voters - self.harm.removed - self.joining
         return 2 * len(voters - names) > len(voters)
 
-    def start(self, node: Node, flags: list[str]) -> None:
-        self.note(f"start {node.name} {' '.join(flags)}")
-        self.exited_at.pop(node.name, None)
-        node.start(flags)
+    def follow(self, node: Node) -> None:
+        """The cluster of this node is the real one from now on."""
+        self.id = self.wait(f"{node.name} has a cluster", lambda: self.supervisor.view(node)).cluster_id
+        self.note(f"the real cluster is {self.id}")
 
     def stop(self, node: Node, is_clean: bool = False) -> bool:
         """Returns whether the node has flushed its data."""
-        if node.server:
-            self.note(f"{'stop' if is_clean else 'kill'} {node.name}")
+        has_flushed = self.supervisor.stop(node, is_clean)
         self.harm.absent.add(node.name)
         self.views.pop(node.name, None)
-        return node.stop(is_clean)
+        return has_flushed
 
     def add_empty(self, node: Node, through: Node) -> None:
         self.stop(node)
@@ -109,43 +102,27 @@ class Cluster:
         self.harm.removed.discard(node.name)
         self.harm.removed_as_dead.discard(node.name)
         self.harm.dismissed.discard(node.name)
-        self.harm.flipped_at.pop(node.name, None)
-        self.start(node, ["-join", through.address, *(["--learner"] if node.name in self.learners else [])])
+        self.harm.unverified.pop(node.name, None)
+        is_learner = node.name in self.learners
+        self.supervisor.announce(node, through, is_learner)
+        self.supervisor.start(node, node.join_flags(through, is_learner))
 
     def wait(self, what: str, condition: Callable[[], Any]) -> Any:
         def attempt() -> Any:
-            self.supervise()
-            return condition() or None
+            if time.monotonic() >= self.looked_at + LOOK_SECONDS:
+                self.look()
+            return condition()
 
-        return clusters.wait_until(what, WAIT_SECONDS_MAX, attempt, POLL_SECONDS)
+        return self.supervisor.wait(what, attempt)
 
     def pause(self, seconds: float) -> None:
         end = time.monotonic() + seconds
         if seconds:
             self.wait("the pause ends", lambda: time.monotonic() >= end)
 
-    def supervise(self) -> None:
-        for node in [*self.nodes.values(), *self.copies]:
-            if node.server and not node.server.is_running():
-                self.restart_later(node)
-        if time.monotonic() >= self.looked_at + LOOK_SECONDS:
-            self.look()
-
-    def restart_later(self, node: Node) -> None:
-        if node.name not in self.exited_at:
-            self.exited_at[node.name] = time.monotonic()
-            self.judge_exit(node, node.server.process.returncode)
-        # The pauses grow, so that a node that keeps exiting costs little.
-        if time.monotonic() >= self.exited_at[node.name] + RESTART_SECONDS * min(1 + self.restarts[node.name], 4):
-            if self.restarts[node.name] == RESTARTS_MAX:
-                raise Failed(f"{node.name} has exited {RESTARTS_MAX} times in one round")
-            self.restarts[node.name] += 1
-            del self.exited_at[node.name]
-            node.restart()
-
-    def judge_exit(self, node: Node, code: int) -> None:
-        name, harm = node.name, self.harm
-        self.note(f"{name} exits with {code}: {node.output().strip().splitlines()[-1:]}")
+    def excuses_exit(self, node: Node, code: int) -> bool:
+        name = node.name
+        harm = self.harm
         if node in self.copies:
             if advice.says_it_is_a_copy(node, code):
                 self.refused_copies.add(name)
@@ -155,8 +132,9 @@ class Cluster:
         elif name in harm.damaged and advice.says_it_knows_no_cluster(node, code):
             # The manual says to replace it.
             harm.dismissed.add(name)
-        elif code < 0 or name not in harm.damaged | harm.hung | harm.removed:
-            raise Failed(f"{name} has exited with {code}, although nothing that was done to it explains that")
+        else:
+            return name in harm.damaged | harm.hung | harm.removed
+        return True
 
     def accept_removal(self, name: str) -> None:
         if name in self.harm.leaving | self.harm.removed:
@@ -168,8 +146,9 @@ class Cluster:
         self.joining.add(name)
 
     def look(self) -> None:
-        self.views = {name: view for name, node in self.nodes.items() if node.server and (view := node.view())}
-        self.leader_name, self.looked_at = self.find_leader(), time.monotonic()
+        self.views = {name: view for name, node in self.nodes.items() if node.server and (view := self.supervisor.view(node))}
+        self.leader_name = self.find_leader()
+        self.looked_at = time.monotonic()
         for name in self.harm.must_not_found & self.views.keys():
             if self.views[name].cluster_id != self.id:
                 raise Failed(f"{name} has founded a cluster, although its own had a leader that could reach it")
@@ -189,11 +168,3 @@ class Cluster:
         self.missing_before = missing
         for name in missing - handing_over:
             self.accept_removal(name)
-
-    def describe(self) -> str:
-        """Returns a line for each node, for the report of a failure."""
-        lines = []
-        for node in [*self.nodes.values(), *self.copies]:
-            status, text = node.request("GET", "/readyz")
-            lines.append(f"{node.name}: {node.view()}; /readyz: {status} {text.decode(errors='replace').strip()[:600]}")
-        return "\n".join([f"the real cluster is {self.id}", *lines])

@@ -1,6 +1,6 @@
-"""Sends the writes, and keeps the model of the keys that they must leave.
+"""Sends the writes, and records them in the ledger.
 
-A write of unknown outcome is repeated under its Idempotency-Key until it is known, so the model is exact. Only a full disk can refuse
+A write of unknown outcome is repeated under its Idempotency-Key until it is known, so the ledger is exact. Only a full disk can refuse
 the repetition. Such a write may take effect at any time, and its keys may then have either value.
 """
 
@@ -14,9 +14,11 @@ from typing import Any
 
 from clusters import Failed
 from endpoint import NO_ANSWER
+from ledger import Ledger
+from nodes import AS_STREAM, Item, Node, parse_listing
 
-from nodes import Cluster, Node
-from plan import KEY_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_OPERATIONS_MAX, VALUE_BYTES_MAX, Shape
+from limits.cluster import Cluster
+from limits.plan import KEY_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_OPERATIONS_MAX, VALUE_BYTES_MAX, Shape
 
 # The errors of docs/reference/errors.md that a permitted request may get. Any other one fails the test.
 NOT_NOW = {"overloaded": 429, "no_leader": 503, "starting": 503, "read_timeout": 503, "outcome_unknown": 504, "out_of_space": 507}
@@ -38,13 +40,12 @@ def expect_documented(node: Node, what: str, status: int, answer: bytes) -> dict
 
 class Client:
     def __init__(self, cluster: Cluster, seed: int) -> None:
-        self.cluster, self.dice = cluster, random.Random(seed)
+        self.cluster = cluster
+        self.dice = random.Random(seed)
         self.text = base64.b64encode(self.dice.randbytes(2 * VALUE_BYTES_MAX)).decode()
         self.targets = itertools.cycle(cluster.voters)
         self.numbers = itertools.count()
-        # For each key, the hash of its value and its lease.
-        self.model: dict[str, tuple[int, str | None]] = {}
-        self.undecided: dict[str, list[tuple[int, str | None]]] = {}
+        self.ledger = Ledger()
         self.leases: list[str] = []
         # Otherwise a refusal for lack of space must end by itself.
         self.may_lack_space = False
@@ -56,8 +57,9 @@ class Client:
     def send(self, method: str, path: str, body: str | None = None, ends_at: str = "") -> tuple[Any, bool]:
         """Repeats a write until it succeeds or gets the error `ends_at`. Returns the answer, and whether any outcome was unknown."""
         headers = {"Idempotency-Key": uuid.uuid4().hex} if method == "PUT" or path in ("/v1/txn", "/v1/leases") else {}
-        what, was_unknown = f"{method} {path[:60]}", False
-        for _ in self.cluster.attempts():
+        what = f"{method} {path[:60]}"
+        was_unknown = False
+        for _ in self.cluster.supervisor.attempts():
             node = next(self.targets)
             status, answer = node.request(method, path, body, headers)
             if status == 200 or (ends_at and f'"code":"{ends_at}"'.encode() in answer):
@@ -74,14 +76,14 @@ class Client:
             raise Failed(f"comparisons that hold have failed: {answer}")
         for key, value in pairs.items():
             if "succeeded" in answer:
-                self.model[key] = (hash(value), lease)
+                self.ledger.acknowledge(key, Item(value.encode(), lease))
             elif was_unknown:
-                self.undecided.setdefault(key, []).append((hash(value), lease))
+                self.ledger.attempt(key, Item(value.encode(), lease))
         return "succeeded" in answer
 
     def store_with_own_lease(self, key: str, value: str) -> None:
         lease = self.send("PUT", f"/v1/kv/{key}?ttl={LEASE_TTL}", value)[0]["lease"]
-        self.model[key] = (hash(value), lease)
+        self.ledger.acknowledge(key, Item(value.encode(), lease))
         self.leases.append(lease)
 
     def load(self, shape: Shape) -> None:
@@ -111,11 +113,11 @@ class Client:
 
     def overwrite(self) -> None:
         """A tiny request that replaces as much as it can."""
-        self.store({key: self.value(1) for key in sorted(self.model)[:TXN_OPERATIONS_MAX]})
+        self.store({key: self.value(1) for key in sorted(self.ledger.keys())[:TXN_OPERATIONS_MAX]})
 
     def delete_everything(self, prefix: str = "") -> None:
         self.send("POST", "/v1/txn", json.dumps({"then": [{"delete": {"prefix": prefix}}]}))
-        self.model = {key: state for key, state in self.model.items() if not key.startswith(prefix)}
+        self.ledger.delete(key for key in self.ledger.keys() if key.startswith(prefix))
 
     def revoke(self) -> None:
         if not self.leases:
@@ -124,7 +126,7 @@ class Client:
         answer, was_unknown = self.send("DELETE", f"/v1/leases/{lease}", ends_at="lease_not_found")
         if "revoked" not in answer and not was_unknown:
             raise Failed(f"the lease {lease} is lost")
-        self.model = {key: state for key, state in self.model.items() if state[1] != lease}
+        self.ledger.delete(key for key, (_, its_lease) in self.ledger.acknowledged.items() if its_lease == lease)
 
     def fill_disks(self, disk_mib: int) -> None:
         refusals = 0
@@ -135,22 +137,18 @@ class Client:
         raise Failed(f"the nodes take more than their disks of {disk_mib} MiB can hold")
 
     def difference(self, node: Node) -> str:
-        status, answer = node.request("GET", "/v1/kv", headers={"Accept": "application/x-ndjson"})
+        status, answer = node.request("GET", "/v1/kv", headers=AS_STREAM)
         if status != 200:
             expect_documented(node, "a listing", status, answer)
-            return f"{node.name} does not list its keys: {status} {answer[:500]!r}"
-        found = {item["key"]: (hash(item["value"]), item.get("lease")) for item in map(json.loads, answer.splitlines())}
-        keys = found.keys() | self.model.keys()
-        wrong = sorted(key for key in keys if found.get(key) not in (self.model.get(key), *self.undecided.get(key, [])))
-        examples = [f"{key[:20]} is {found.get(key)}, not {self.model.get(key)}" for key in wrong[:3]]
-        return f"{len(wrong)} keys of {node.name} differ from the model: {examples}" if wrong else ""
+            return f"the listing fails: {status} {answer[:500]!r}"
+        return self.ledger.difference(parse_listing(answer), self.ledger.keys())
 
-    def expect_model(self, node: Node) -> None:
+    def expect_keys(self, node: Node) -> None:
         """Waits, because the keys of a large lease are deleted in several revisions."""
-        for _ in self.cluster.attempts():
+        for _ in self.cluster.supervisor.attempts():
             if not (difference := self.difference(node)):
                 return
-        raise Failed(difference)
+        raise Failed(f"on {node.name}, {difference}")
 
     def expect_writes(self) -> None:
         for node in self.cluster.voters:

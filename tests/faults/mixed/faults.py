@@ -1,25 +1,26 @@
 """The faults. Each notes its harm, and leaves the nodes that it has stopped for the round to start."""
 
 import shutil
-import time
 
-import damage
-
-from cluster import Cluster
 from nodes import Node
-from plan import Fault
 
-# The promises of a voter are in these files.
-VITAL_FILES = ("identity", "last-segment")
+import file_damage
+from file_damage import VITAL_FILES, Scrubs
+from mixed.cluster import Cluster
+from mixed.plan import Fault
+
 FILES_BESIDE_THE_STATE = (*VITAL_FILES, "old-segment", "members", "end-mark")
-FIRST_COPY_NUMBER = 10
+SLOW_LOOKUP_SECONDS = 1.2
 
 
 class Faults:
     """Each kind of `plan.FAULTS` is a method."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.cluster, self.harm, self.network = cluster, cluster.harm, cluster.site.network
+        self.cluster = cluster
+        self.supervisor = cluster.supervisor
+        self.harm = cluster.harm
+        self.network = cluster.site.network
         self.switched_off: set[str] = set()
         self.has_cut_all = False
 
@@ -31,9 +32,11 @@ class Faults:
     def end(self, order: list[str]) -> None:
         """The disks work again, and the links return one machine after the other."""
         self.cluster.note("the faults end")
+        if self.network:
+            self.supervisor.name_server.delay_seconds = 0
         for name in order:
             node = self.cluster.nodes[name]
-            node.hang_marker.unlink(missing_ok=True)
+            node.disk.mend()
             if self.network and self.network.cuts:
                 self.network.mend(node.host)
                 self.cluster.pause(0.2)
@@ -47,7 +50,7 @@ class Faults:
             self.harm.damaged.add(node.name)
             self.harm.forgetful.add(node.name)
             self.harm.keys_on_disk.pop(node.name, None)
-            self.harm.flipped_at.pop(node.name, None)
+            self.harm.unverified.pop(node.name, None)
 
     def new_machine(self, fault: Fault, victims: list[Node]) -> None:
         # The machine vanishes first, so that its peers do not learn that their connections are closed.
@@ -66,19 +69,21 @@ class Faults:
                 shutil.copytree(old, node.data, symlinks=True)
                 shutil.rmtree(old)
 
-    def flip(self, fault: Fault, victims: list[Node]) -> None:
+    def damage(self, fault: Fault, victims: list[Node]) -> None:
         for node, kind in zip(victims, fault.files, strict=True):
             if not fault.while_running:
                 self.stop_and_note_keys(node, fault.is_clean)
+            # The guarantees exclude the loss of the log's last page without a trace, which the other ways can cause under load.
+            way = "flipped" if kind == "last-segment" else fault.way
             try:
-                path = damage.FILES[kind](node.data)
-                damage.flip(path, None)
+                path = file_damage.FILES[kind](node.files)
+                file_damage.WAYS[way](path, None)
             except (FileNotFoundError, IndexError, ValueError):
                 self.cluster.note(f"{node.name} has no file of the kind {kind}")
                 continue
-            self.cluster.note(f"flip a bit in {path.relative_to(self.cluster.site.disks)} ({kind})")
+            self.cluster.note(f"{way}: {path.relative_to(self.cluster.site.folder)} ({kind})")
             self.harm.damaged.add(node.name)
-            self.harm.flipped_at[node.name] = time.time()
+            self.harm.unverified[node.name] = Scrubs(node)
             if kind in VITAL_FILES:
                 self.harm.forgetful.add(node.name)
             if kind not in FILES_BESIDE_THE_STATE:
@@ -86,15 +91,24 @@ class Faults:
 
     def stop_and_note_keys(self, node: Node, is_clean: bool) -> None:
         """Only after a clean stop does the state on the disk have all that the node has served."""
-        served = node.pairs("stale", self.cluster.id) if node.server and node.name not in self.harm.damaged else None
+        served = node.items(self.cluster.id, is_stale=True) if node.server and node.name not in self.harm.damaged else None
         if self.cluster.stop(node, is_clean) and served and node.name not in self.harm.removed:
             self.harm.keys_on_disk[node.name] = set(served)
 
     def hang(self, _: Fault, victims: list[Node]) -> None:
         for node in victims:
-            node.hang_marker.touch()
+            node.disk.hang()
             self.harm.hung.add(node.name)
             self.harm.unavailable.add(node.name)
+
+    def fill_disk(self, _: Fault, victims: list[Node]) -> None:
+        for node in victims:
+            node.disk.fill()
+            # A follower without space lags, as "Disk space" in docs/reference/limits.md says.
+            self.harm.unavailable.add(node.name)
+
+    def slow_names(self, _: Fault, __: list[Node]) -> None:
+        self.supervisor.name_server.delay_seconds = SLOW_LOOKUP_SECONDS
 
     def switch_off(self, fault: Fault, victims: list[Node]) -> None:
         for node in victims:
@@ -120,16 +134,17 @@ class Faults:
 
     def remove(self, fault: Fault, victims: list[Node]) -> None:
         """After `is_clean`, the node runs while it is removed. Otherwise it is down, and does not learn of it."""
-        cluster, (node,) = self.cluster, victims
+        cluster = self.cluster
+        (node,) = victims
         if not fault.is_clean:
             cluster.stop(node)
         others = [member for member in cluster.members() if member is not node]
 
         def is_forgotten() -> bool:
-            views = [other.view() for other in others]
+            views = [self.supervisor.view(other) for other in others]
             if all(view and node.name not in view.voters | view.learners for view in views):
                 return True
-            cluster.site.run("members", "remove", node.name, "--yes", "--endpoints", others[0].address)
+            others[0].run("members", "remove", node.member_name, "--yes", "--endpoints", others[0].address)
             return False
 
         self.harm.leaving.add(node.name)
@@ -139,12 +154,14 @@ class Faults:
 
     def copy(self, fault: Fault, victims: list[Node]) -> None:
         """The copy is first started while its original runs. Otherwise it would be an old directory, which the guarantees exclude."""
-        cluster, (original,) = self.cluster, victims
-        copy = Node(cluster.site, f"copy-of-{original.name}", FIRST_COPY_NUMBER + len(cluster.copies), original.name)
+        cluster = self.cluster
+        (original,) = victims
+        (copy,) = self.supervisor.add_nodes([f"copy-of-{original.name}"])
+        copy.member_name = original.member_name
         cluster.stop(original, fault.is_clean)
         shutil.copytree(original.data, copy.data, symlinks=True)
-        cluster.start(original, original.usual_flags)
-        cluster.wait(f"{original.name} is back", lambda: cluster.ledger.write(original, cluster.id))
+        self.supervisor.start(original)
+        cluster.wait(f"{original.name} is back", lambda: cluster.clients.write(original, cluster.id))
         cluster.copies.append(copy)
-        cluster.start(copy, original.usual_flags)
+        self.supervisor.start(copy, original.usual_flags)
         cluster.wait(f"{copy.name} exits and says that it is a copy", lambda: copy.name in cluster.refused_copies)

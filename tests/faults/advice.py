@@ -1,18 +1,27 @@
-"""Recognizes what the product tells its operator. No other file of this test knows its words."""
+"""Recognizes what the product tells its operator."""
 
 import re
+import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from nodes import Node, Site
+from nodes import Node
 
 DISMISSED = 1
 DAMAGED = 70
 WRONG_CLUSTER = 421
+BACKUP_AND_EMPTY_START = {
+    "native": ("vaultdb backup save", "empty data directory", "-join"),
+    "etcd": ("etcdctl snapshot save", "empty --data-dir"),
+}
 
 
 def says_it_was_removed(node: Node, exit_code: int) -> bool:
-    return exit_code == DISMISSED and "was removed" in node.output()
+    return exit_code == node.removed_exit_code and "was removed" in node.output()
+
+
+def says_it_is_not_listed(node: Node, exit_code: int) -> bool:
+    return exit_code == DISMISSED and "run `etcdctl member add` first" in node.output()
 
 
 def says_it_knows_no_cluster(node: Node, exit_code: int) -> bool:
@@ -28,8 +37,8 @@ def has_withdrawn(node: Node) -> bool:
 
 
 def advises_backup_and_empty_start(node: Node) -> bool:
-    status, text = node.request("GET", "/readyz")
-    return status != 200 and all(phrase in text for phrase in (b"vaultdb backup save", b"empty data directory", b"-join"))
+    status, text = node.readiness()
+    return status != 200 and all(phrase in text for phrase in BACKUP_AND_EMPTY_START[node.site.mode])
 
 
 @dataclass
@@ -38,19 +47,25 @@ class Finding:
 
     text: str
     has_intact_state: bool
-    # It is None if the identity is damaged.
+    advises_recovery: bool
+    # The ID is None if the identity is damaged.
     cluster_id: str | None
     # The term and the index are in the order in which they count.
     last_log: tuple[int, int] | None
 
 
-def check(site: Site, directory: Path) -> Finding:
-    done = site.run("check", directory)
+def check(node: Node, directory: Path) -> Finding:
+    done = node.run("check", directory)
     cluster = re.search(r"^identity: intact.* of cluster (\S+)", done.stdout, re.M)
     last_log = re.search(r"^last_log: (\d+)-(\d+)", done.stdout, re.M)
     return Finding(
         text=done.stdout + done.stderr,
         has_intact_state="state: intact, up to" in done.stdout,
+        advises_recovery=done.returncode == DAMAGED and "vaultdb recover" in done.stdout,
         cluster_id=cluster[1] if cluster else None,
         last_log=(int(last_log[1]), int(last_log[2])) if last_log else None,
     )
+
+
+def recover(survivor: Node) -> subprocess.CompletedProcess[str]:
+    return survivor.run("recover", "--force-new-cluster", "--yes", "-id", survivor.member_name, survivor.data)

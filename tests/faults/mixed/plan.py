@@ -4,15 +4,18 @@ import random
 from dataclasses import dataclass
 
 VOTERS = [f"node{number}" for number in range(5)]
-FIRST, REPLICA = VOTERS[0], "replica"
+FIRST = VOTERS[0]
+REPLICA = "replica"
 # A node gives up after three rebuilds within an hour.
 ROUNDS = 2
 
 # Each kind of fault has a weight, and the numbers of nodes that it may hit.
 FAULTS = {
     "wipe": (5, [1, 2, 2, 2, 3]),
-    "flip": (6, [1, 2, 2, 3]),
+    "damage": (6, [1, 2, 2, 3]),
     "hang": (3, [1, 1, 2]),
+    "fill_disk": (4, [1, 2, 3, 5]),
+    "slow_names": (2, [0]),
     "switch_off": (1, [1, 2]),
     "remove": (2, [1]),
     "copy": (1, [1]),
@@ -22,15 +25,21 @@ FAULTS = {
     "new_machine": (3, [1, 1, 2]),
     "move_disk": (1, [1, 2, 3]),
 }
-NEED_MACHINES = ("isolate", "cut_link", "cut_all", "new_machine", "move_disk")
-DESTROY_DATA = ("wipe", "flip", "new_machine")
+NEED_MACHINES = ("isolate", "cut_link", "cut_all", "new_machine", "move_disk", "slow_names")
+DESTROY_DATA = ("wipe", "damage", "new_machine")
+# These faults go on until the round ends them.
+LASTING = ("hang", "fill_disk", "slow_names", "switch_off", "isolate", "cut_link", "cut_all")
 # The operator does these while the cluster works.
 COME_FIRST = ("remove", "copy")
-# The names are those of tests/damage_matrix/damage.py. The files whose damage needs other nodes are drawn more often.
+# The other faults need room to copy or change files.
+COME_LAST = ("fill_disk",)
+# The names are those of file_damage.py. The files whose damage needs other nodes are drawn more often.
 FILES = {
     "identity": 4, "last-segment": 5, "table": 4, "manifest": 2, "old-segment": 1, "current": 1, "generation": 1, "snapshot": 1,
     "members": 1, "end-mark": 1,
 }
+WAYS = {"flipped": 4, "shortened": 1, "zeroed": 1, "deleted": 1, "eio": 1}
+VALUE_BYTES = [32, 32, 32, 1500 << 10]
 PAUSES_SECONDS = [0, 0, 0, 0.1, 0.5]
 
 
@@ -40,8 +49,9 @@ class Fault:
     victims: list[str]
     # Whether a victim that must stop gets SIGTERM instead of SIGKILL.
     is_clean: bool
-    # These two are only for flips, which have a file for each victim.
+    # The rest is only for damage, which has a file for each victim.
     files: list[str]
+    way: str
     while_running: bool
 
 
@@ -49,6 +59,8 @@ class Fault:
 class Round:
     leader: str
     faults: list[Fault]
+    # The value that is written after each fault has this size.
+    value_bytes: int
     stops_all: bool
     # Every node is listed, with the pause after its start. Those that still run are left out when it is their turn.
     starts: dict[str, float]
@@ -63,6 +75,7 @@ class Plan:
     has_replica: bool
     removes_dead_members: bool
     has_clients: bool
+    has_little_memory: bool
     rounds: list[Round]
 
 
@@ -70,7 +83,7 @@ def draw(seed: int) -> Plan:
     dice = random.Random(seed)
     plan = Plan(
         has_machines=dice.random() < 0.7, has_replica=dice.random() < 0.3, removes_dead_members=dice.random() < 0.2,
-        has_clients=dice.random() < 0.6, rounds=[],
+        has_clients=dice.random() < 0.6, has_little_memory=dice.random() < 0.5, rounds=[],
     )
     plan.rounds = [draw_round(dice, plan) for _ in range(ROUNDS)]
     return plan
@@ -87,7 +100,7 @@ def draw_round(dice: random.Random, plan: Plan) -> Round:
         order.sort(key=lambda name: name not in harmed)
         long_pause_after = order[len(harmed) - 1]
     return Round(
-        leader=dice.choice(VOTERS), faults=faults, stops_all=dice.random() < 0.4,
+        leader=dice.choice(VOTERS), faults=faults, value_bytes=dice.choice(VALUE_BYTES), stops_all=dice.random() < 0.4,
         starts={name: dice.choice(PAUSES_SECONDS) for name in order}, long_pause_after=long_pause_after,
     )
 
@@ -101,7 +114,7 @@ def draw_faults(dice: random.Random, plan: Plan, names: list[str]) -> list[Fault
         for kind in dice.choices(list(weights), list(weights.values()), k=2):
             faults.append(draw_fault(dice, kind, names, faults))
         if makes_sense(faults):
-            return sorted(faults, key=lambda fault: fault.kind not in COME_FIRST)
+            return sorted(faults, key=lambda fault: (fault.kind not in COME_FIRST, fault.kind in COME_LAST))
 
 
 def draw_fault(dice: random.Random, kind: str, names: list[str], earlier: list[Fault]) -> Fault:
@@ -110,9 +123,10 @@ def draw_fault(dice: random.Random, kind: str, names: list[str], earlier: list[F
     special = dice.choice([FIRST, FIRST, names[-1], *sorted(victims_of(earlier, ("remove",))) * 4])
     if victims and special not in victims and dice.random() < 0.6:
         victims[0] = special
-    is_flip = kind == "flip"
-    files = dice.choices(list(FILES), list(FILES.values()), k=len(victims)) if is_flip else []
-    return Fault(kind, victims, is_clean=dice.random() < 0.5, files=files, while_running=is_flip and dice.random() < 0.25)
+    is_damage = kind == "damage"
+    files = dice.choices(list(FILES), list(FILES.values()), k=len(victims)) if is_damage else []
+    (way,) = dice.choices(list(WAYS), list(WAYS.values()))
+    return Fault(kind, victims, is_clean=dice.random() < 0.5, files=files, way=way, while_running=is_damage and dice.random() < 0.25)
 
 
 def victims_of(faults: list[Fault], kinds: tuple[str, ...]) -> set[str]:

@@ -1,81 +1,97 @@
-"""Runs the sequence of one seed: sequence.py BINARY LIBRARY FOLDER SEED
+"""Inflicts two rounds of random faults on five nodes, and follows their advice until the cluster is whole again."""
 
-It prints the outcome, or else the reason of the failure, the steps and the ends of the logs.
-"""
-
+import os
 import shutil
-import sys
-import traceback
-from pathlib import Path
 
-import clusters
-import programs
-from clusters import Failed
+from nodes import Node
 
-from cluster import Cluster, Harm
-from faults import Faults
-from network import Network
-from nodes import Node, Site
-from plan import FIRST, REPLICA, VOTERS, Plan, Round, draw
-from remedies import Remedies
+from mixed.cluster import Cluster, Harm
+from mixed.faults import Faults
+from mixed.plan import FIRST, LASTING, REPLICA, VOTERS, Plan, Round, draw
+from mixed.remedies import Remedies
+from supervisor import Supervisor
 
-LARGE_VALUES, LARGE_BYTES = 12, 24 << 10
+LARGE_VALUES = 12
+LARGE_BYTES = 32 << 10
+# The file system takes some of this, and a node needs 192 MiB.
+DISK_MIB = 200
+LITTLE_MEMORY_MIB = 256
 DEAD_MEMBER_SECONDS = 8
-# These are longer than an empty first node listens for its cluster.
-LONG_PAUSE_SECONDS, LONG_PAUSE_ON_LOOPBACK_SECONDS = 9, 2
+# These pauses are longer than an empty first node listens for its cluster.
+LONG_PAUSE_SECONDS = 9
+LONG_PAUSE_ON_LOOPBACK_SECONDS = 2
 # The faults last at least this long after the last start.
 FAULT_SECONDS = 1.5
+SETTINGS = {
+    # Half a MiB of values then makes tables, a snapshot and a purged log.
+    "VAULTDB_WAL_SEGMENT_BYTES": "64KiB", "VAULTDB_SNAPSHOT_BYTES_SINCE_LAST": "128KiB", "VAULTDB_SNAPSHOT_BYTES_TO_KEEP": "64KiB",
+    # A running node finds damage soon.
+    "VAULTDB_SCRUB_INTERVAL_MS": "2s",
+    # Dozens of nodes share two processors.
+    "VAULTDB_HEARTBEAT_INTERVAL_MS": "100ms", "VAULTDB_ELECTION_TIMEOUT_MS_MIN": "500ms", "VAULTDB_ELECTION_TIMEOUT_MS_MAX": "800ms",
+    "VAULTDB_HEALTH_PROBE_INTERVAL_MS": "300ms", "VAULTDB_HEALTH_PROBE_DEGRADED_MS": "2s", "VAULTDB_HEALTH_PROBE_FAILED_MS": "10s",
+}
 
 
-def build(binary: str, library: str, folder: Path, plan: Plan) -> Cluster:
-    disks = folder / "disks"
-    disks.mkdir()
-    programs.output("mount", "-t", "tmpfs", "-o", "size=2g,mode=700", "tmpfs", disks)
-    flags = ["--insecure"] if plan.has_machines else []
+def build(supervisor: Supervisor, plan: Plan) -> Cluster:
+    site = supervisor.site
+    site.settings = dict(SETTINGS)
+    site.disk_mib = DISK_MIB
+    # ext4 fills at once, whereas a tmpfs must clear every page. Only root can mount it.
+    fills_a_disk = any(fault.kind == "fill_disk" for planned in plan.rounds for fault in planned.faults)
+    site.has_ext4 = fills_a_disk and os.access("/dev/loop-control", os.W_OK)
+    if plan.has_little_memory:
+        site.memory_mib = LITTLE_MEMORY_MIB
     if plan.removes_dead_members:
-        flags += ["--dead-member-timeout", f"{DEAD_MEMBER_SECONDS}s"]
-    site = Site(binary, library, folder, disks, Network(disks) if plan.has_machines else None, flags)
+        site.settings["VAULTDB_DEAD_MEMBER_TIMEOUT_MS"] = f"{DEAD_MEMBER_SECONDS}s"
+    if plan.has_machines:
+        supervisor.use_machines()
     learners = [REPLICA] if plan.has_replica else []
-    first, *others = nodes = [Node(site, name, number) for number, name in enumerate(VOTERS + learners)]
+    # As in the README and with kubeadm, the first node has no peers.
+    first, *others = supervisor.add_nodes(VOTERS + learners)
     for node in others:
-        node.usual_flags = ["-join", first.address, *(["--learner"] if node.name in learners else [])]
-    return Cluster(site, nodes, set(learners), plan.removes_dead_members)
+        node.usual_flags = node.join_flags(first, node.name in learners)
+    return Cluster(supervisor, set(learners), plan.removes_dead_members)
 
 
 def form(cluster: Cluster, plan: Plan) -> None:
     first = cluster.nodes[FIRST]
+    cluster.supervisor.start(first)
     for node in cluster.nodes.values():
-        cluster.start(node, node.usual_flags)
-    cluster.id = cluster.wait("the first node founds a cluster", first.view).cluster_id
+        if node is not first:
+            cluster.supervisor.announce(node, first, node.name in cluster.learners)
+            cluster.supervisor.start(node)
+    cluster.follow(first)
     cluster.wait("the cluster forms", Remedies(cluster, plan.has_clients).is_whole)
     for _ in range(LARGE_VALUES):
-        cluster.wait("a large write succeeds", lambda: cluster.ledger.write(first, cluster.id, LARGE_BYTES))
+        cluster.wait("a large write succeeds", lambda: cluster.clients.write(first, cluster.id, LARGE_BYTES))
     for node in cluster.nodes.values():
-        cluster.wait(f"{node.name} serves all keys", lambda node=node: cluster.ledger.is_served_by(node, cluster.id))
+        cluster.wait(f"{node.name} serves all keys", lambda node=node: cluster.clients.find_all_keys(node, cluster.id))
         if plan.has_clients:
-            cluster.ledger.start_client(node)
+            cluster.clients.start(node)
 
 
 def run_round(cluster: Cluster, plan: Plan, planned: Round) -> set[str]:
     """Returns what the operator had to do."""
-    cluster.note(f"ROUND with {planned.leader} as the leader")
-    cluster.site.run("leader", "move", planned.leader, "--endpoints", cluster.nodes[planned.leader].address)
-    cluster.harm = Harm(settled_keys=set(cluster.ledger.old))
-    cluster.restarts.clear()
+    leader = cluster.nodes[planned.leader]
+    cluster.note(f"ROUND with {leader.name} as the leader")
+    leader.run("leader", "move", leader.member_name, "--endpoints", leader.address)
+    cluster.harm = Harm(settled_keys=set(cluster.clients.in_real_cluster))
+    cluster.supervisor.restarts.clear()
     faults = Faults(cluster)
     for fault in planned.faults:
         faults.inflict(fault)
-        write_if_possible(cluster)
+        write_if_possible(cluster, planned.value_bytes)
     if planned.stops_all:
         for node in [*cluster.nodes.values(), *cluster.copies]:
             cluster.stop(node)
     for copy in cluster.copies:
         if not copy.server:
-            cluster.start(copy, [])
+            cluster.supervisor.start(copy, [])
     start_stopped_nodes(cluster, planned, faults.switched_off)
 
     outlasts_dead_members = faults.has_cut_all and plan.removes_dead_members
-    if cluster.harm.unavailable:
+    if any(fault.kind in LASTING for fault in planned.faults):
         cluster.pause(DEAD_MEMBER_SECONDS + FAULT_SECONDS if outlasts_dead_members else FAULT_SECONDS)
         expect_service(cluster)
     faults.end(list(planned.starts))
@@ -87,12 +103,12 @@ def run_round(cluster: Cluster, plan: Plan, planned: Round) -> set[str]:
     return remedies.followed
 
 
-def write_if_possible(cluster: Cluster) -> None:
+def write_if_possible(cluster: Cluster, value_bytes: int) -> None:
     """One attempt is enough to leave the victims of a fault behind the others."""
     stopped = {name for name, node in cluster.nodes.items() if not node.server}
     away = stopped | cluster.harm.unavailable | cluster.harm.removed
     if cluster.has_majority_without(away):
-        cluster.ledger.write(cluster.nodes[min(cluster.voters - away)], cluster.id)
+        cluster.clients.write(cluster.nodes[min(cluster.voters - away)], cluster.id, value_bytes)
 
 
 def start_stopped_nodes(cluster: Cluster, planned: Round, staying_off: set[str]) -> None:
@@ -106,7 +122,7 @@ def start_stopped_nodes(cluster: Cluster, planned: Round, staying_off: set[str])
             flags = [flag for flag in flags if flag != "--learner"]
         elif not flags and can_be_called(cluster, node):
             cluster.harm.must_not_found.add(name)
-        cluster.start(node, flags)
+        cluster.supervisor.start(node, flags)
         if name == planned.long_pause_after:
             pause_seconds = LONG_PAUSE_SECONDS if cluster.site.network else LONG_PAUSE_ON_LOOPBACK_SECONDS
         cluster.pause(pause_seconds)
@@ -133,7 +149,7 @@ def expect_service(cluster: Cluster) -> None:
         # A removal changes who is a majority.
         if cluster.joining:
             return True
-        return cluster.ledger.write(node, cluster.id) and cluster.ledger.is_served_by(node, cluster.id, only_old=True)
+        return cluster.clients.write(node, cluster.id) and cluster.clients.find_known_keys(node, cluster.id)
 
     for name in sorted(cluster.voters - away):
         cluster.wait(f"{name} serves while the faults last", lambda name=name: serves(cluster.nodes[name]))
@@ -143,30 +159,20 @@ def tidy_up(cluster: Cluster) -> None:
     for copy in cluster.copies:
         cluster.stop(copy)
         copy.wipe()
+        cluster.supervisor.nodes.remove(copy)
     cluster.copies.clear()
     cluster.refused_copies.clear()
     for node in cluster.nodes.values():
-        for quarantine in node.data.glob("quarantined*/"):
+        for quarantine in node.files.glob("quarantined*/"):
             shutil.rmtree(quarantine, ignore_errors=True)
 
 
-def main(binary: str, library: str, folder: str, seed: str) -> int:
+def run(supervisor: Supervisor, seed: str) -> str:
     plan = draw(int(seed))
-    cluster = build(binary, library, Path(folder), plan)
-    cluster.note(f"machines: {plan.has_machines}, clients: {plan.has_clients}, flags of all nodes: {cluster.site.flags}")
+    supervisor.note(", ".join(name for name, value in vars(plan).items() if value is True))
+    cluster = build(supervisor, plan)
+    form(cluster, plan)
     followed: set[str] = set()
-    try:
-        form(cluster, plan)
-        for planned in plan.rounds:
-            followed |= run_round(cluster, plan, planned)
-    except Exception as error:
-        print(error if isinstance(error, Failed) else traceback.format_exc())
-        print(f"--- the steps\n{Path(folder, 'steps').read_text()}--- the nodes\n{cluster.describe()}")
-        print("\n".join(map(clusters.log_tail, sorted(Path(folder).glob("*.log")))))
-        return 1
-    print(" and ".join(sorted(followed)) or "healed")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    for planned in plan.rounds:
+        followed |= run_round(cluster, plan, planned)
+    return " and ".join(sorted(followed)) or "healed"
