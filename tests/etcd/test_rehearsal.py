@@ -1,6 +1,7 @@
 """`vaultdb etcd --dry-run` reports each refusal of a takeover while etcd runs, and a go is followed by none."""
 
 import os
+import pathlib
 import random
 import shutil
 import signal
@@ -8,11 +9,13 @@ import socket
 import subprocess
 
 import certified
+import disks
 import pytest
 from skips import report_skip
 
 import servers
 from launcher import CLIENT, ETCD, HTTP, PEER, b64, host
+from many_leases import write_leases
 
 ALL = [0, 1, 2]
 REFUSED = "Would be refused"
@@ -55,7 +58,7 @@ def test_a_go_on_each_member_is_followed_by_a_takeover(site):
     site.start_all(ALL, site.cluster(*ALL), binary=ETCD)
     site.ctl(0, "put k 1")
     before = names(site)
-    done = site.rehearse(0, "--snapshot-count=5")
+    done = site.rehearse(0, "--snapshot-count=5", "--auto-tls", "--peer-auto-tls")
     assert_go(done)
     assert section(done, "Checked").count("runs etcd 3.") == 3 and "keys: 1" in section(done, "Checked")
     assert "--snapshot-count has no effect" in section(done, "Would behave differently")
@@ -75,6 +78,7 @@ def test_a_go_on_each_member_is_followed_by_a_takeover(site):
 def test_a_file_with_numbers_as_helm_prints_them_is_rehearsed_and_obeyed(site):
     lines = [flag.removeprefix("--").replace("=", ": ", 1) for flag in [*site.flags(0), site.cluster(0)]]
     lines += ["quota-backend-bytes: 2.147483648e+09", "max-txn-ops: 1_000", "experimental-watch-progress-notify-interval: 5e+09"]
+    lines += ["snapshot-count: 5 # <<< change this", "snapshot-count: 5"]
     (site.home / "etcd.yml").write_text("\n".join(lines))
     site.start_all([0], "--config-file=etcd.yml", binary=ETCD)
     assert_go(site.rehearse(1, "--config-file=etcd.yml"))
@@ -102,7 +106,7 @@ def test_the_keys_of_a_file_count_where_and_as_etcd_reads_them(site):
         "<<: {name: default}": "write them out",
         "ClientTLSInfo: {CRLFile: revoked.crl}": "etcd may obey this key",
         "client-transport-security: {cert-file: peer.pem, key-file: peer.key}": "given twice",
-        "peer-transport-security: {auto-tls: false, Auto-TLS: false}": "given twice",
+        "peer-transport-security: {client-cert-auth: true, Client-Cert-Auth: false}": "given twice",
     }
     for binary in (ETCD, ""):
         site.start_all([0], "--config-file=etcd.yml", binary=binary)
@@ -117,9 +121,12 @@ def test_limits_of_tls_that_would_lock_clients_out_are_reported(site):
     site.use_tls()
     site.start_all([0], site.cluster(0), binary=ETCD)
     servers.output("openssl", "req", "-x509", "-newkey", "rsa:1024", "-nodes", "-subj", "/CN=old", "-out", "old.pem", cwd=site.home)
+    short_curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-224"]
+    servers.output("openssl", "req", "-x509", *short_curve, "-nodes", "-subj", "/CN=short", "-out", "short.pem", cwd=site.home)
     (site.home / "large.crl").write_bytes(bytes(5 << 20))
     for flags, reason in {
         "--trusted-ca-file=old.pem": "less than 2048 bits",
+        "--trusted-ca-file=short.pem": "P-224",
         "--client-crl-file=large.crl": "no client could connect",
         "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA": "none is supported with this key",
         "--trusted-ca-file=stranger.pem --etcd-ca=ca.pem --etcd-cert=root.pem --etcd-key=root.key": "the certificate of --etcd-cert",
@@ -179,7 +186,31 @@ def damage_log(site):
         log.write(b"damage")
 
 
+def add_too_many_leases(site):
+    site.stop(0)
+    write_leases(site.home / "m0/member/snap/db", 1_000_001)
+    site.start_all([0], binary=ETCD)
+
+
+def restore_from_later_release(site):
+    """etcd 3.5 ignores the storage version. The fixture has users."""
+    servers.output("tar", "-xf", pathlib.Path(__file__).with_name("fixtures") / "3.7.1-snapshot.tar.xz", "-C", site.home)
+    snapshot = site.home / "snapshot.db"
+    snapshot.write_bytes(snapshot.read_bytes().replace(b"storageVersion3.7.0", b"storageVersion3.9.0"))
+    site.stop(0)
+    site.restore(0, "snapshot.db", site.cluster(0), "--skip-hash-check")
+    site.start_all([0], binary=ETCD)
+    site.ctl(0, "auth disable --user root:root-pw")
+
+
+def forbid_hard_links(site):
+    site.variables |= {"LD_PRELOAD": str(disks.build_fault_library(site.home)), "NO_HARD_LINKS": "1"}
+
+
 SPOILERS = {
+    "more than the 1000000 leases": add_too_many_leases,
+    "this release reads up to 3.7": restore_from_later_release,
+    "has no hard links": forbid_hard_links,
     "alarm CORRUPT": lambda site: site.call(0, "maintenance/alarm", action="ACTIVATE", alarm="CORRUPT", memberID=1),
     "has 5000 bytes": lambda site: site.call(0, "kv/put", key=b64("k" * 5_000)),
     "at most 16777216": lambda site: site.call(0, "kv/put", key=b64("k"), value=b64("v" * 17_000_000)),

@@ -28,6 +28,8 @@ const NAMES_BYTES_MAX: usize = 32 * 1024;
 const NAME_OVERHEAD_BYTES: usize = 6;
 /// ring refuses a shorter modulus.
 const RSA_BYTES_MIN: usize = 256;
+/// Of the curves that etcd accepts, only P-224 is shorter, and ring lacks it.
+const CURVE_BITS_MIN: usize = 256;
 
 /// In PEM. Not `Debug`, which would print the key.
 pub struct IssuedCertificate {
@@ -109,9 +111,13 @@ impl ClientTrust {
         self.current().verify(&chain.map_err(Unusable::other)?, Duration::from_millis(unix_ms())).map(drop)
     }
 
-    /// Whether an authority of the operator has a key that is too short to verify any certificate.
+    /// Returns whether an authority of the operator has a key that is too short to verify any certificate.
     pub fn has_weak_authority(&self) -> bool {
-        let is_weak = |authority: Fields<'_>| matches!(authority.parsed.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.modulus.len() < RSA_BYTES_MIN);
+        let is_weak = |authority: Fields<'_>| match authority.parsed.public_key().parsed() {
+            Ok(PublicKey::RSA(key)) => key.modulus.len() < RSA_BYTES_MIN,
+            Ok(PublicKey::EC(point)) => point.key_size() < CURVE_BITS_MIN,
+            _ => false,
+        };
         self.current().foreign.certificates.iter().any(|listed| Fields::of(listed).is_ok_and(is_weak))
     }
 

@@ -121,7 +121,7 @@ fn unmet_by_tls(flags: &Flags, clients: Option<&CertificateRules>) -> Vec<Failur
     if trust.has_weak_authority() {
         unmet.push(invalid(
             "trusted-ca-file",
-            "a CA has an RSA key of less than 2048 bits, so its clients could not connect",
+            "a CA has an RSA key of less than 2048 bits or a P-224 key, so its clients could not connect",
         ));
     }
     if let Some(Err(error)) = restrictions.revocation_list.as_deref().map(check_revocation_list) {

@@ -168,13 +168,17 @@ impl Flags {
     }
 }
 
-/// Also takes the spellings of YAML 1.1: `1_000`, `0x3e8`, and `1e+03`, which Helm prints for large numbers.
+/// Also takes the spellings of YAML 1.1: `1_000`, `0x3e8`, the octal `01750`, and `1e+03`, which Helm prints for large numbers.
 pub fn whole_number(text: &str) -> Option<u64> {
     let text = text.replace('_', "").to_ascii_lowercase();
     for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
         if let Some(digits) = text.strip_prefix(prefix) {
             return u64::from_str_radix(digits, radix).ok();
         }
+    }
+    // YAML reads a number such as `089`, which cannot be octal, as decimal.
+    if let Some(octal) = text.strip_prefix('0').and_then(|digits| u64::from_str_radix(digits, 8).ok()) {
+        return Some(octal);
     }
     let is_whole = |number: &f64| number.fract() == 0.0 && (0.0..u64::MAX as f64).contains(number);
     text.parse().ok().or_else(|| text.parse().ok().filter(is_whole).map(|number| number as u64))
@@ -204,6 +208,7 @@ mod tests {
         {
             assert_eq!(whole_number(text), Some(1 << 31), "{text}");
         }
+        assert_eq!(["0", "010", "089"].map(whole_number), [Some(0), Some(8), Some(89)]);
         assert_eq!(whole_number("18446744073709551615"), Some(u64::MAX));
         for text in ["", "_", "1.5", "-1", "1e20", "inf", "nan", "2GB", "0x"] {
             assert_eq!(whole_number(text), None, "{text}");

@@ -192,7 +192,8 @@ fn slow_request_ms(flags: &Flags, notices: &mut Vec<String>) -> Option<String> {
 
 /// `of_number` gives a plain number its unit.
 fn duration(text: &str, of_number: fn(u64) -> Duration) -> Result<Duration, String> {
-    match whole_number(text) {
+    // etcd takes the retention as text, in which a leading zero does not make a number octal.
+    match text.parse().ok().or_else(|| whole_number(text)) {
         Some(number) => Ok(of_number(number)),
         None => parse_duration(text).map_err(|reason| reason.to_string()),
     }

@@ -1,6 +1,6 @@
 //! Reads etcd's flags as etcd does: arguments override `ETCD_*` variables, and a YAML file replaces both.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -41,6 +41,7 @@ pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Fla
         }
         given = from_file(path, &mut flags.disputed_keys)?;
     }
+    drop_unused_auto_tls(&mut given);
     let mut refusals = Vec::new();
     for (flag, value, place) in given {
         match flag {
@@ -52,6 +53,17 @@ pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Fla
         }
     }
     refusals.is_empty().then_some(flags).ok_or_else(|| Failure::usage(refusals.join("; ")))
+}
+
+/// etcd makes no certificate of its own for a port that is given one.
+fn drop_unused_auto_tls(given: &mut Vec<Given>) {
+    let names = |entry: &Given, name: &str| entry.0.is_some_and(|flag| flag.name == name);
+    for (switch, certificate) in [("auto-tls", "cert-file"), ("peer-auto-tls", "peer-cert-file")] {
+        let last = given.iter().rfind(|entry| names(entry, certificate));
+        if last.is_some_and(|(_, path, _)| !path.is_empty()) {
+            given.retain(|entry| !names(entry, switch));
+        }
+    }
 }
 
 fn from_environment(env: &[(OsString, OsString)]) -> Vec<Given> {
@@ -108,8 +120,10 @@ fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failu
         Some(_) => return Err(failed(&"it is not a YAML mapping of flags to values")),
     };
     disputed.extend(repeated_keys(&entries, path));
-    if has_merge_key(&text) {
-        disputed.push(format!("{path}: etcd may merge the keys of `<<` in another order: write them out"));
+    if let Some(line) = line_of_merge_key(&text) {
+        disputed.push(format!(
+            "{path}, line {line}: etcd may merge the keys of `<<` in another order: write them out"
+        ));
     }
     let mut given = Vec::new();
     for (key, node) in entries {
@@ -141,21 +155,22 @@ fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failu
                     "{place}: etcd ignores this key there, but VaultDB would obey it: remove it"
                 ));
             }
-            disputed.extend(lost_meaning(flag, &key, &node).map(|reason| format!("{place}: {reason}")));
+            let dispute = if flag.is_some() { dispute_list(&node) } else { dispute_unknown_key(&key) };
+            disputed.extend(dispute.map(|reason| format!("{place}: {reason}")));
             given.push((flag, value, place));
         }
     }
     Ok(given)
 }
 
-/// Says what etcd may find in an entry that its flag does not carry.
-fn lost_meaning(flag: Option<Flag>, key: &str, node: &Node) -> Option<&'static str> {
-    if flag.is_none() {
-        // etcd also takes the names of its fields in Go, such as `ClientTLSInfo`.
-        let may_be_field = key.chars().all(|letter| letter.is_ascii_alphanumeric());
-        return may_be_field
-            .then_some("etcd may obey this key, but VaultDB would ignore it: use flags, or remove it");
-    }
+/// etcd also takes the names of its fields in Go, such as `ClientTLSInfo`.
+fn dispute_unknown_key(key: &str) -> Option<&'static str> {
+    let may_be_field = key.chars().all(|letter| letter.is_ascii_alphanumeric());
+    may_be_field.then_some("etcd may obey this key, but VaultDB would ignore it: use flags, or remove it")
+}
+
+/// A list becomes the value of a flag, which cannot hold every item.
+fn dispute_list(node: &Node) -> Option<&'static str> {
     let Content::List(items) = &node.content else { return None };
     let is_changed = |item: &str| item.is_empty() || item.contains(',') || item.trim() != item;
     let has_changed_item = items.iter().filter_map(Node::text).any(is_changed);
@@ -164,14 +179,19 @@ fn lost_meaning(flag: Option<Flag>, key: &str, node: &Node) -> Option<&'static s
 }
 
 /// The parser has resolved the merge keys, so only the text shows them.
-fn has_merge_key(text: &str) -> bool {
-    text.lines().any(|line| !line.trim_start().starts_with('#') && line.contains("<<"))
+fn line_of_merge_key(text: &str) -> Option<usize> {
+    let ends_a_key = |rest: &str| rest.trim_start_matches([' ', '\t', '"', '\'']).starts_with(':');
+    let merges = |line: &str| !line.trim_start().starts_with('#') && line.split("<<").skip(1).any(ends_a_key);
+    text.lines().position(merges).map(|index| index + 1)
 }
 
-/// Which of two values etcd takes depends on how their keys are spelled.
+/// Which of two different values etcd takes depends on how their keys are spelled.
 fn repeated_keys(entries: &[(String, Node)], path: &str) -> Vec<String> {
-    let mut seen = HashSet::new();
-    let repeated = entries.iter().filter(|(key, _)| !seen.insert(key.to_ascii_lowercase()));
+    let mut seen = HashMap::new();
+    let repeated = entries.iter().filter(|(key, node)| {
+        let earlier = seen.insert(key.to_ascii_lowercase(), node.text());
+        earlier.is_some_and(|earlier| earlier.is_none() || earlier != node.text())
+    });
     repeated
         .map(|(key, node)| format!("{key} in {path}, line {}: it is given twice: keep one", node.line))
         .collect()

@@ -11,9 +11,11 @@ use crate::commands::output::print;
 use crate::escape::escape_text;
 use crate::failure::Failure;
 
-const ALWAYS_DIFFERENT: [&str; 2] = [
+const ALWAYS_DIFFERENT: [&str; 4] = [
     "the history is dropped, so a watch from an earlier revision ends as compacted",
     "the cluster and its members get new IDs",
+    "simple tokens end, so their clients must sign in again",
+    "a client certificate also names a user on the JSON gateway",
 ];
 const STEPS: &str = "\
 Steps:
