@@ -57,9 +57,9 @@ class Ledger:
         with self.lock:
             return set(self.acknowledged)
 
-    def write(self, node: Node, cluster_id: str | None = None, size: int = SMALL_BYTES) -> str | None:
-        """Writes a new key with a value that cannot be compressed. Returns the key if the write was acknowledged."""
-        key = f"{node.name}/{uuid.uuid4().hex}"
+    def write(self, node: Node, cluster_id: str | None = None, size: int = SMALL_BYTES, key: str = "") -> str | None:
+        """Writes a value that cannot be compressed, by default to a new key. Returns the key if the write was acknowledged."""
+        key = key or f"{node.name}/{uuid.uuid4().hex}"
         item = Item(hashlib.shake_128(key.encode()).digest(size))
         self.attempt(key, item)
         if not node.put(key, item.value, cluster_id):

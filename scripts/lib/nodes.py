@@ -10,7 +10,7 @@ import re
 import shutil
 import signal
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -26,7 +26,6 @@ HTTP_PORT = 11000
 RAFT_PORT = 12000
 ETCD_PORT = 13000
 COMMAND_SECONDS_MAX = 120
-AS_STREAM = {"Accept": "application/x-ndjson"}
 
 
 @dataclass
@@ -47,7 +46,7 @@ class Site:
     network: Network | None = None
     # A node that listens on a host name needs the name server to start.
     listens_on_names: bool = True
-    # Only a node in etcd mode can do without the HTTP API.
+    # Only a node in etcd mode can do without the HTTP API. That port then serves etcd's metrics and probes.
     has_http: bool = True
     settings: dict[str, str] = field(default_factory=dict)
     request_seconds_max: float = 3
@@ -61,9 +60,9 @@ class Item(NamedTuple):
     lease: str | None = None
 
 
-def parse_listing(stream: bytes) -> dict[str, Item]:
+def parse_items(items: Iterable[Any]) -> dict[str, Item]:
     found = {}
-    for item in map(json.loads, stream.splitlines()):
+    for item in items:
         value = item["value"].encode() if "value" in item else base64.b64decode(item["value_base64"])
         found[item["key"]] = Item(value, item.get("lease"))
     return found
@@ -216,12 +215,20 @@ class Node(abc.ABC):
 
     def items(self, cluster_id: str | None = None, is_stale: bool = False) -> dict[str, Item] | None:
         """Returns all keys, or None if the node refuses the read."""
-        path = f"/v1/kv?timeout=2s&consistency={'stale' if is_stale else 'linearizable'}"
-        status, stream = self.endpoint(self.http_port, cluster_id).request("GET", path, headers=AS_STREAM)
-        return parse_listing(stream) if status == 200 else None
+        found: dict[str, Item] = {}
+        query = f"consistency={'stale' if is_stale else 'linearizable'}"
+        while True:
+            status, body = self.endpoint(self.http_port, cluster_id).request("GET", f"/v1/kv?limit=10000&timeout=2s&{query}")
+            if status != 200:
+                return None
+            page = json.loads(body)
+            found |= parse_items(page["items"])
+            if not page["next"]:
+                return found
+            query = f"cursor={page['next']}"
 
     def readiness(self) -> tuple[int, str]:
-        status, text = self.endpoint(self.http_port if self.site.has_http else self.etcd_port).request("GET", "/readyz")
+        status, text = self.request("GET", "/readyz")
         return status, text.decode(errors="replace")
 
     def is_ready(self) -> bool:
@@ -284,6 +291,8 @@ class EtcdNode(Node):
 
     def arguments(self, flags: Sequence[str]) -> list[str]:
         own = command_lines.etcd(self.name, self.data, self.client_url, f"http://{self.ip}:{self.raft_port}", peer_url(self))
+        if not self.site.has_http:
+            own.append(f"--listen-metrics-urls=http://{self.ip}:{self.http_port}")
         command = [] if Path(self.binary).name == "etcd" else ["etcd"]
         return [*command, *own, *flags]
 

@@ -3,6 +3,7 @@
 import itertools
 import pickle
 import shutil
+import signal
 from collections.abc import Callable
 from typing import Any
 
@@ -162,6 +163,9 @@ class Cell:
             self.supervisor.start(node)
 
     def kill(self, nodes: list[Node]) -> None:
+        # No node gets to notice the end of another.
+        for node in nodes:
+            node.server.process.send_signal(signal.SIGSTOP)
         for node in nodes:
             self.supervisor.stop(node)
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import cgroups
 import disks
+from skips import report_skip
 
 from case import CASE_SECONDS_MAX
 from scenarios import MODES, SCENARIOS
@@ -86,6 +87,9 @@ def main() -> int:
     # The exit leaves through the block that removes the memory group.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     with cgroups.memory_group() as memory_group, ThreadPoolExecutor(args.jobs) as pool:
+        if not memory_group and scenario.needs_memory_group:
+            report_skip(args.scenario, "it needs a cgroup that limits memory")
+            return 0
         if not memory_group:
             print("This user cannot create a cgroup, so the kernel does not enforce the memory limits.")
         runner = Runner(args, folder, disks.build_fault_library(folder), memory_group)

@@ -37,7 +37,7 @@ class Operator:
         self.ledger = Ledger()
         self.snapshot = supervisor.site.folder / "saved.db"
         self.saved_keys: set[str] | None = None
-        self.restores = 0
+        self.writes = 0
         self.all = supervisor.add_nodes(["m0", "m1", "m2"])
         for node in self.all:
             node.usual_flags = node.bootstrap_flags(self.all)
@@ -111,8 +111,7 @@ class Operator:
         if self.saved_keys is None:
             self.save()
             self.write(self.all[0])
-        self.restores += 1
-        token = self.dice.choice(["etcd-cluster", f"restored-{self.restores}"])
+        token = self.dice.choice(["etcd-cluster", f"restored-{self.writes}"])
         stops_all = self.chooses("stops all members first")
         if stops_all:
             self.stop(self.all)
@@ -284,7 +283,9 @@ class Operator:
         return self.supervisor.wait(f"{node.name} says {text!r}", response)
 
     def write(self, node: EtcdNode) -> None:
-        self.supervisor.wait(f"{node.name} takes a write", lambda: self.ledger.write(node))
+        """All attempts write the same key, so that no outcome stays unknown."""
+        self.writes += 1
+        self.supervisor.wait(f"{node.name} takes a write", lambda: self.ledger.write(node, key=f"k{self.writes}"))
 
     def check(self) -> None:
         def is_whole(node: EtcdNode) -> bool:

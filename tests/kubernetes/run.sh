@@ -7,7 +7,7 @@ binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
 cd "$(dirname "$0")/../.."
 . scripts/lib/skip.sh
 
-output="$(scripts/own-network.sh ip link add type veth 2>&1)" || skip "cannot create a network namespace: $output"
+output="$(scripts/own-network.sh sh -c 'ip link add type bridge && ip link add type veth' 2>&1)" || skip "cannot create a network namespace: $output"
 output="$(scripts/kubernetes-release.sh 2>&1)" || skip "$output"
 programs="${output##*$'\n'}"
 etcd="$(scripts/etcd-release.sh)/etcd"

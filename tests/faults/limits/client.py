@@ -15,7 +15,7 @@ from typing import Any
 from clusters import Failed
 from endpoint import NO_ANSWER
 from ledger import Ledger
-from nodes import AS_STREAM, Item, Node, parse_listing
+from nodes import Item, Node, parse_items
 
 from limits.cluster import Cluster
 from limits.plan import KEY_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_OPERATIONS_MAX, VALUE_BYTES_MAX, Shape
@@ -137,11 +137,11 @@ class Client:
         raise Failed(f"the nodes take more than their disks of {disk_mib} MiB can hold")
 
     def difference(self, node: Node) -> str:
-        status, answer = node.request("GET", "/v1/kv", headers=AS_STREAM)
+        status, answer = node.request("GET", "/v1/kv", headers={"Accept": "application/x-ndjson"})
         if status != 200:
             expect_documented(node, "a listing", status, answer)
             return f"the listing fails: {status} {answer[:500]!r}"
-        return self.ledger.difference(parse_listing(answer), self.ledger.keys())
+        return self.ledger.difference(parse_items(map(json.loads, answer.splitlines())), self.ledger.keys())
 
     def expect_keys(self, node: Node) -> None:
         """Waits, because the keys of a large lease are deleted in several revisions."""

@@ -33,6 +33,11 @@ def restore(cluster: Cluster) -> None:
     # Each release restores its own backup, because this build may have a later cluster version.
     first.binary = source.binary
     first.restore(backup)
+    if first.site.mode == "etcd":
+        # In this mode, the restore is a part of the first start.
+        cluster.supervisor.start(first)
+        cluster.wait_ready([first])
+        cluster.supervisor.stop(first, is_clean=True)
     first.binary = first.site.binary
     cluster.form()
 
