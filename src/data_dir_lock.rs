@@ -70,7 +70,8 @@ fn advice(data_dir: &Path, error: &io::Error) -> String {
 /// If another user owns the directory, names that user and the command that changes the owner. Docker creates the directory of
 /// a bind mount for root.
 fn explain_owner(data_dir: &Path) -> Option<String> {
-    let (user, group) = (geteuid(), getegid());
+    let user = geteuid();
+    let group = getegid();
     if user.is_root() {
         return None;
     }
@@ -82,7 +83,9 @@ fn explain_owner(data_dir: &Path) -> Option<String> {
         (owner != user.as_raw()).then(|| (path.display().to_string(), owner))
     })?;
     let owner = if owner == 0 { "root".to_owned() } else { format!("user {owner}") };
-    let (user, group, shown) = (user.as_raw(), group.as_raw(), data_dir.display());
+    let user = user.as_raw();
+    let group = group.as_raw();
+    let shown = data_dir.display();
     let create = if nearest == data_dir { String::new() } else { format!("mkdir -p \"{shown}\" && ") };
     Some(format!(
         "\"{path}\" belongs to {owner}, and the node runs as user {user}: as root, run {create}chown -R {user}:{group} \"{shown}\" \
@@ -134,7 +137,8 @@ impl DataDirLock {
     pub async fn moved(&self) -> LockError {
         loop {
             sleep(MOVE_CHECK_INTERVAL).await;
-            let (directory, given) = (self.directory.clone(), self.given.clone());
+            let directory = self.directory.clone();
+            let given = self.given.clone();
             // A disk that fails or hangs says nothing about the path.
             if let Ok(Ok(false)) = spawn_blocking(move || leads_to(&given, &directory)).await {
                 return LockError::Moved { path: self.given.clone() };

@@ -110,8 +110,8 @@ mod tests {
     fn a_node_keeps_the_data_that_it_has_under_the_literal_name() {
         for given in ["~/data", "data\r"] {
             let dir = tempfile::tempdir().unwrap();
-            let (config, literal) =
-                (Config { data_dir: given.into(), ..Config::default() }, dir.path().join(given));
+            let config = Config { data_dir: given.into(), ..Config::default() };
+            let literal = dir.path().join(given);
             fs::create_dir_all(&literal).unwrap();
             let empty = resolved(dir.path(), config.clone()).unwrap();
             assert!(empty.data_dir != literal && empty.notices.is_empty(), "{empty:?}");

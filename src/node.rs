@@ -207,7 +207,8 @@ fn removed(reason: String, config: &Config) -> Failure {
 /// Resolves with the first signal to stop, and logs it.
 fn signalled() -> Result<impl Future<Output = ()>, Failure> {
     let listen = |kind| signal(kind).map_err(|e| Failure::Other(format!("cannot listen for signals: {e}")));
-    let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
     Ok(async move {
         let signal = tokio::select! {
             _ = terminate.recv() => "SIGTERM",

@@ -103,7 +103,8 @@ impl NodeSetup<'_> {
     }
 
     pub fn etcd_options(self, mut port: PortOptions) -> EtcdOptions {
-        let (config, shares) = (self.config, &self.memory.shares);
+        let config = self.config;
+        let shares = &self.memory.shares;
         port.connections_max = port.connections_max.min(connections_max(shares.workers));
         port.limits.txn_list_max = self.etcd.map_or(port.limits.txn_list_max, |etcd| etcd.txn_list_max);
         let flags = self.etcd.map(|etcd| etcd.limits.clone()).unwrap_or_default();

@@ -154,8 +154,8 @@ impl NodeState {
         if replica.store().history(false).is_err() {
             // This node may lag behind.
             replica.read_barrier(Consistency::Linearizable.into(), deadline).await?;
-            let (mut applied, until) =
-                (replica.subscribe_applied(), deadline.min(Instant::now() + HISTORY_WAIT_MAX));
+            let mut applied = replica.subscribe_applied();
+            let until = deadline.min(Instant::now() + HISTORY_WAIT_MAX);
             drop(
                 timeout_at(until.into(), applied.wait_for(|_| replica.store().history(false).is_ok())).await,
             );

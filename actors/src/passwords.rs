@@ -84,7 +84,8 @@ impl Passwords {
         hash: Option<PasswordHash>,
         deadline: Instant,
     ) -> Result<bool, ReadError> {
-        let (failures, buckets) = (self.failures.clone(), self.failures.buckets(client, name));
+        let failures = self.failures.clone();
+        let buckets = self.failures.buckets(client, name);
         let outcomes = self.outcomes.clone();
         let attempt = format!("{:?}", (name, hash.as_ref().map(|hash| &hash.0), &password));
         // With the address, so that nobody learns what others have tried.
@@ -97,7 +98,7 @@ impl Passwords {
         }
         failures.check(&buckets, Instant::now())?;
         let turn = self.wait_for_turn(deadline).await?;
-        // Those before it in the queue may have made the same mistake, or used the allowance up.
+        // Earlier sign-ins in the queue may have made the same mistake, or used the allowance up.
         if is_repeated() {
             return Ok(false);
         }

@@ -73,7 +73,7 @@ pub struct ComponentHealth {
     pub since_ms: u64,
     /// Why it is not healthy.
     pub reason: Option<String>,
-    /// It counts as failed because it was not started or checked yet.
+    /// The component counts as failed because it was not started or checked yet.
     #[serde(skip)]
     pub is_starting: bool,
     /// How long the last probe waited in its mailbox, or has been waiting; `None` for a component that is no actor.

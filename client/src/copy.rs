@@ -67,7 +67,7 @@ impl Copying {
     /// Writes the next part. Returns `None` once all are written.
     ///
     /// # Errors
-    /// They are about this part: the earlier ones stay applied. It is safe to call this again.
+    /// An error is about this part: the earlier ones stay applied. It is safe to call this again.
     pub async fn advance(&mut self) -> Result<Option<CopyReport>, WriteError> {
         let Some(next) = &self.next else { return Ok(None) };
         let report: CopyReport =

@@ -19,7 +19,7 @@ const RESUMES_WITHOUT_PROGRESS_MAX: usize = 10;
 #[derive(Debug)]
 pub struct Listing {
     nodes: Failover,
-    /// It names no revision.
+    /// The request names no revision.
     request: Request,
     revision: Revision,
     first_page: Option<Vec<Item>>,
@@ -46,7 +46,8 @@ impl Listing {
     ) -> Result<Self, RequestError> {
         let Served { answer: Page { items, next, revision }, cluster, endpoint } =
             nodes.read(request.clone().at(revision), json).await?;
-        let (nodes, first_page) = (nodes.continuing(cluster), Some(items));
+        let nodes = nodes.continuing(cluster);
+        let first_page = Some(items);
         Ok(Self {
             nodes,
             request,

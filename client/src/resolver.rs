@@ -111,7 +111,9 @@ impl Resolver {
     async fn resolve(&self, host: &str) -> io::Result<Vec<SocketAddr>> {
         let name = self.entry(host)?;
         if name.send_if_modified(Entry::begin_lookup) {
-            let (look_up, host, asked) = (self.look_up, host.to_owned(), name.clone());
+            let look_up = self.look_up;
+            let host = host.to_owned();
+            let asked = name.clone();
             // A lookup cannot be cancelled. On the blocking pool, it would take a thread from the store.
             let thread = std::thread::Builder::new().name("lookup".into()).spawn(move || {
                 let found = look_up(&host);
@@ -149,7 +151,7 @@ impl Resolver {
 /// How an HTTP client finds the addresses of a name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Lookup {
-    /// It asks the system for each connection, as applications expect.
+    /// The client asks the system for each connection, as applications expect.
     Fresh,
     Remembered,
 }

@@ -60,7 +60,8 @@ fn check_cluster(config: &Config, locations: &Locations) -> Result<(), ConfigErr
     let reason = format!("\"{}\" is already the HTTP address: use another port", config.raddr);
     check(locations, config.haddr != config.raddr, &["raddr", "haddr"], reason)?;
 
-    let (expect, peers) = (config.bootstrap_expect, config.peers.len() as u64);
+    let expect = config.bootstrap_expect;
+    let peers = config.peers.len() as u64;
     let reason = "join and bootstrap_expect cannot be combined: remove one of them".into();
     check(locations, expect == 0 || config.join.is_empty(), &["bootstrap_expect"], reason)?;
 
@@ -135,7 +136,9 @@ fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigEr
     let reason = "jwt_keys, jwt_issuer and jwt_audience must be set together".into();
     check(locations, are_together, &["jwt_keys", "jwt_issuer", "jwt_audience"], reason)?;
 
-    let (ca, cert, key) = (config.tls_ca.is_some(), config.tls_cert.is_some(), config.tls_key.is_some());
+    let ca = config.tls_ca.is_some();
+    let cert = config.tls_cert.is_some();
+    let key = config.tls_key.is_some();
     // Client commands have this variable, too.
     let is_of_clients = matches!(locations.0.get("tls_ca"), Some(Location::Variable { .. })) && !cert;
     let reason = "tls_ca, tls_cert and tls_key must be set together".into();
@@ -154,7 +157,8 @@ fn check_health(config: &Config, locations: &Locations) -> Result<(), ConfigErro
         (store, ("health_store_write_degraded_ms", config.health.store_write_degraded)),
         (fsync, ("health_fsync_degraded_ms", config.health.fsync_degraded)),
     ] {
-        let (failed, degraded) = (failed.as_millis(), degraded.as_millis());
+        let failed = failed.as_millis();
+        let degraded = degraded.as_millis();
         let reason = format!("{failed} is not greater than {degraded_key}, which is {degraded}");
         check(locations, failed > degraded, &[key, degraded_key], reason)?;
     }
@@ -163,7 +167,8 @@ fn check_health(config: &Config, locations: &Locations) -> Result<(), ConfigErro
 
 fn check_elections(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let heartbeat = config.raft.timing.heartbeat_interval_ms;
-    let (min, max) = (config.raft.timing.election_timeout_ms_min, config.raft.timing.election_timeout_ms_max);
+    let min = config.raft.timing.election_timeout_ms_min;
+    let max = config.raft.timing.election_timeout_ms_max;
     let factor = HEARTBEATS_PER_ELECTION_MIN;
     let reason = format!("{min} is less than {factor} times heartbeat_interval_ms, which is {heartbeat}");
     check(locations, min >= heartbeat.saturating_mul(factor), &["election_timeout_ms_min"], reason)?;
@@ -172,7 +177,8 @@ fn check_elections(config: &Config, locations: &Locations) -> Result<(), ConfigE
     let reason = format!("{max} is not greater than election_timeout_ms_min, which is {min}");
     check(locations, max > min, &["election_timeout_ms_max"], reason)?;
 
-    let (removal, factor) = (config.raft.autopilot.dead_member_timeout_ms, ELECTIONS_PER_REMOVAL_MIN);
+    let removal = config.raft.autopilot.dead_member_timeout_ms;
+    let factor = ELECTIONS_PER_REMOVAL_MIN;
     let reason = format!(
         "{removal} is less than {factor} times election_timeout_ms_max, which is {max}; 0 never removes members"
     );

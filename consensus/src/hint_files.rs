@@ -104,7 +104,8 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> HintFile<T> {
         if self.saved.as_ref() == Some(&contents) {
             return true;
         }
-        let (data_dir, file) = (self.data_dir.clone(), self.file);
+        let data_dir = self.data_dir.clone();
+        let file = self.file;
         let write = move || file.save(&data_dir, &contents).map(|()| contents);
         // The task fails only if the runtime is shutting down.
         let Ok(written) = spawn_blocking(write).await else { return false };

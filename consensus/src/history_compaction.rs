@@ -43,7 +43,8 @@ pub async fn compact_history(
     loop {
         context.tick(CHECK_INTERVAL).await;
         let Ok(history) = context.store.history(false) else { continue };
-        let (span, by_client) = (history.span(), history.is_compacted_by_client(unix_ms()));
+        let span = history.span();
+        let by_client = history.is_compacted_by_client(unix_ms());
         drop(history);
         let options = options.with(&context.store.settings());
         let expired = ages.advance(Instant::now(), span.current, Duration::from_millis(options.retention_ms));

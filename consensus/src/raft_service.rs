@@ -120,7 +120,9 @@ impl PeerService for Running {
         self: Arc<Self>,
         append: Append,
     ) -> io::Result<impl Future<Output = Response> + Send + 'static> {
-        let (term, prev, arrived) = (append.vote.term, append.prev, Instant::now());
+        let term = append.vote.term;
+        let prev = append.prev;
+        let arrived = Instant::now();
         if !is_consistent(&append) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -286,7 +288,9 @@ impl Running {
     /// Answers once openraft has accepted the leader. The append is answered only when the leader's vote is durable here: on a slow
     /// disk the leader would conclude that it has lost its quorum, and this node that it has lost the leader.
     async fn heartbeat(self: Arc<Self>, append: Append) -> Response {
-        let (term, leader, arrived) = (append.vote.term, raft_vote(append.vote), Instant::now());
+        let term = append.vote.term;
+        let leader = raft_vote(append.vote);
+        let arrived = Instant::now();
         let acknowledged = append.prev;
         let appended = match self.clone().append(append) {
             Ok(appended) => appended,
@@ -347,7 +351,8 @@ impl Running {
     async fn take_leadership(&self, request: TransferLeaderRequest<TypeConfig>) -> Response {
         if *request.to_node_id() == self.context.me.id {
             // After a restart, only an append tells openraft that its log is the leader's. A leader that steps down sends no heartbeats.
-            let (vote, prev_log_id) = (*request.from_leader(), request.last_log_id().copied());
+            let vote = *request.from_leader();
+            let prev_log_id = request.last_log_id().copied();
             let append = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
             drop(self.context.raft.append_entries(append).await);
         }
@@ -435,7 +440,8 @@ impl Running {
 
 /// Returns a check for the last index of the snapshot, if that is beyond this node's log and its sender may still lead.
 fn may_vacate_for(context: Arc<Context>, begin: &SnapshotBegin) -> impl Fn() -> Option<u64> + use<> {
-    let (term, index) = (begin.vote.term, begin.meta.applied.log_id.map(|id| id.index));
+    let term = begin.vote.term;
+    let index = begin.meta.applied.log_id.map(|id| id.index);
     move || {
         let metrics = context.raft.metrics().borrow_watched().clone();
         index.filter(|index| term >= metrics.current_term && metrics.last_log_index < Some(*index))

@@ -223,7 +223,8 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
     spawn_until_stopped(context, running.standing.clone().run());
     spawn_until_stopped(context, autopilot::run(changes.clone()));
     spawn_until_stopped(context, raise_version(changes.clone()));
-    let (transfers, disk_budget) = (running.transfers.clone(), context.disk_budget.clone());
+    let transfers = running.transfers.clone();
+    let disk_budget = context.disk_budget.clone();
     let compaction =
         compact_history(context.clone(), running.proposer.clone(), disk_budget.clone(), options.history);
     spawn_until_stopped(context, compaction);
@@ -239,7 +240,8 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
     spawn_until_stopped(context, watch_contact(context.clone(), running.read_index.clone()));
     spawn_until_stopped(context, check_timeouts(context.clone(), running.stages.clone()));
     spawn_until_stopped(context, changes.clone().register_founders_early());
-    let (clock, pre_vote) = (running.election_clock.clone(), options.pre_vote);
+    let clock = running.election_clock.clone();
+    let pre_vote = options.pre_vote;
     let timer = ElectionTimer { context: context.clone(), clock, pre_vote };
     spawn_until_stopped(context, timer.run(founding));
     if let Some(data_dir) = data_dir {

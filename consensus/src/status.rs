@@ -21,7 +21,8 @@ pub fn cluster_status(
 ) -> ClusterStatus {
     let me = &context.me;
     let metrics = context.raft.metrics().borrow_watched().clone();
-    let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
+    let effective = &metrics.membership_config;
+    let committed = &metrics.committed_membership_config;
     let voters = voters_in_force(metrics.state, effective.membership(), committed.membership());
     let role = |id: NodeId| if voters.contains(&id) { MemberRole::Voter } else { MemberRole::Learner };
     // The store publishes what it applied before openraft does.

@@ -22,7 +22,8 @@ pub async fn convert_values(context: Arc<Context>, disk: Arc<DiskBudget>) {
     loop {
         context.tick(CHECK_INTERVAL).await;
         while has_room(&disk) {
-            let (store, began) = (context.store.clone(), Instant::now());
+            let store = context.store.clone();
+            let began = Instant::now();
             match spawn_blocking(move || store.convert_values()).await {
                 Ok(Ok(true)) => sleep(DUTY_CYCLE.pause_after(began.elapsed()).max(PAUSE_MIN)).await,
                 Ok(Ok(false)) | Err(_) => break,

@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{
 };
 use vaultdb_tls::{verify_tls12_signature, verify_tls13_signature, ClientCertificate, ClientTrust};
 
-/// It cannot be verified. But some clients with such a key give up unless it is listed, even if they have a token.
+/// This scheme cannot be verified. But some clients with such a key give up unless it is listed, even if they have a token.
 const UNVERIFIED_SCHEME: SignatureScheme = SignatureScheme::ED448;
 
 #[derive(Debug)]

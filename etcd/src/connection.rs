@@ -49,7 +49,8 @@ pub(crate) async fn serve(
     OpenPort { port: rules, tls, spare_tls }: &OpenPort,
     spare: Option<&Arc<Spare>>,
 ) -> io::Result<()> {
-    let (shared, options) = (&worker.shared, &worker.shared.options);
+    let shared = &worker.shared;
+    let options = &worker.shared.options;
     let outbox =
         Outbox::new(Backlog::new(worker.pool.clone()), shared.traffic.clone(), options.unsent_bytes_max);
     let mut client = Client::new(stream.peer_addr()?, outbox);
@@ -97,7 +98,8 @@ fn protocol_violation(error: &(dyn Error + 'static)) -> Option<String> {
 }
 
 fn protocols(options: &EtcdOptions, executor: StreamTurns) -> Builder<StreamTurns> {
-    let (streams_max, stream_window_bytes) = (options.connection_streams_max, options.stream_window_bytes);
+    let streams_max = options.connection_streams_max;
+    let stream_window_bytes = options.stream_window_bytes;
     // The window of the connection must allow a burst on all streams, and a stream that is full of the smallest requests.
     let frames_max = 2 * streams_max + stream_window_bytes / REQUEST_BYTES_MIN;
     let mut builder = Builder::new(executor);
@@ -121,7 +123,8 @@ async fn serve_http(
     client: &Client,
     io: impl AsyncRead + AsyncWrite + Unpin + 'static,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let (shared, options) = (&worker.shared, &worker.shared.options);
+    let shared = &worker.shared;
+    let options = &worker.shared.options;
     let was_used = Cell::new(false);
     let service = service_fn(|request| {
         was_used.set(true);
@@ -134,7 +137,8 @@ async fn serve_http(
     let protocols = protocols(options, StreamTurns::start(fair.clone(), intake.clone()));
     let io = PacedIo::new(AnyAuthority::new(io), intake);
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(io), service));
-    let (mut idle_since, mut is_closing) = (Instant::now(), false);
+    let mut idle_since = Instant::now();
+    let mut is_closing = false;
     // Requests of HTTP/1.1 run in this task.
     let until_closed = async {
         loop {

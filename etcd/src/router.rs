@@ -48,7 +48,8 @@ const REFUSED_BODY_BYTES_MAX: usize = 16 * 1024;
 const REFUSED_BODY_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<Incoming>) -> Answer {
-    let (wire, outbox) = (Wire::of(&request), client.outbox.clone());
+    let wire = Wire::of(&request);
+    let outbox = client.outbox.clone();
     let room = outbox.backlog.check_room();
     if room.is_err() && wire == Wire::Json {
         return empty(StatusCode::TOO_MANY_REQUESTS);
@@ -219,8 +220,8 @@ async fn dispatch_other(
 
 /// A request that must wait for its admission counts in the backlog of its connection, with its body.
 async fn admit_counted(call: &mut Call, body: &mut Option<RequestBody>) -> Result<Option<Permit>, Error> {
-    let (backlog, window_bytes) =
-        (call.client.outbox.backlog.clone(), call.worker.shared.options.stream_window_bytes);
+    let backlog = call.client.outbox.backlog.clone();
+    let window_bytes = call.worker.shared.options.stream_window_bytes;
     let mut admitted = pin!(admit(call));
     if let Poll::Ready(admitted) = poll_fn(|cx| Poll::Ready(admitted.poll_unpin(cx))).await {
         return admitted;

@@ -1,6 +1,6 @@
 //! A connection above the limit: it serves one probe, or refuses one request.
 //!
-//! It has no HTTP/2. A gRPC client would count such a connection as ready, and send it calls that other nodes could serve.
+//! A spare connection has no HTTP/2. A gRPC client would count it as ready, and send it calls that other nodes could serve.
 
 use std::convert::Infallible;
 use std::io;

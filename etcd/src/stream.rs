@@ -55,7 +55,9 @@ pub(crate) fn answer(
 }
 
 pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
-    let (worker, caller, requires_leader) = (call.worker.clone(), call.caller.clone(), call.requires_leader);
+    let worker = call.worker.clone();
+    let caller = call.caller.clone();
+    let requires_leader = call.requires_leader;
     let is_watch = matches!(call.method, Method::Watch | Method::Observe);
     let is_for_applications = call.method.is_for_applications();
     async move {

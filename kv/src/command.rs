@@ -1,6 +1,6 @@
 //! Replicated commands and their results.
 //!
-//! They are stored on disk and sent between nodes in a positional encoding: add new variants and fields at the end.
+//! Commands are stored on disk and sent between nodes in a positional encoding: add new variants and fields at the end.
 
 use std::sync::Arc;
 

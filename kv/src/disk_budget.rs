@@ -378,7 +378,7 @@ mod tests {
         assert_eq!(disk_budget.reserve_command(&Command::Compact { revision: 1 }, SHARE_BYTES_MIN), None);
     }
 
-    /// It triggers a measurement at the threshold, and is refused before the disk is full.
+    /// A burst triggers a measurement at the threshold, and is refused before the disk is full.
     #[test]
     fn a_burst_is_limited() {
         let disk_budget = Arc::new(DiskBudget::new("node0", Arc::default()));

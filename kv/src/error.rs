@@ -93,7 +93,7 @@ pub enum ReadError {
     Store { reason: String },
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It has begun, unlike with [`ReadError::Overloaded`].
+    /// The read has begun, unlike with [`ReadError::Overloaded`].
     #[error("the read did not finish in time: allow a longer timeout, or read fewer keys")]
     TimedOut,
     #[error("the results have more than {bytes_max} bytes: read them in pages, in the order of the keys")]

@@ -4,7 +4,7 @@ use memchr::memmem::Finder;
 
 #[derive(Debug, Clone)]
 pub struct Search {
-    /// Their texts are in lower case if the case is ignored.
+    /// The texts to find are in lower case if the case is ignored.
     finders: Vec<Finder<'static>>,
     ignores_case: bool,
 }

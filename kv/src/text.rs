@@ -78,7 +78,7 @@ pub fn token(text: &str) -> Result<&str, BadText> {
 /// The token in the text of a file. Lines that begin with `#` are comments, as in the file of the cluster secret.
 ///
 /// # Errors
-/// Those of [`token`], and [`BadText::NoToken`].
+/// Returns the errors of [`token`], and [`BadText::NoToken`].
 pub fn token_of_file(text: &str) -> Result<String, BadText> {
     let lines: Vec<_> = text.split(['\r', '\n']).filter(|line| !trim(line).starts_with('#')).collect();
     match token(&lines.join("\n"))? {
@@ -90,7 +90,8 @@ pub fn token_of_file(text: &str) -> Result<String, BadText> {
 /// For messages that quote what the user gave, which may be a token in the wrong place. Leaves only the prefix of each token.
 pub fn without_tokens(message: &str) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '~');
-    let (mut shown, mut rest) = (String::new(), message);
+    let mut shown = String::new();
+    let mut rest = message;
     while let Some((start, prefix)) = TOKEN_PREFIXES.iter().filter_map(|p| Some((rest.find(p)?, p))).min() {
         let (before, after) = rest.split_at(start + prefix.len());
         let behind = after.trim_start_matches(is_part);

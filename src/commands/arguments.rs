@@ -50,7 +50,8 @@ pub fn with_two_dashes(root: &clap::Command, args: impl IntoIterator<Item = OsSt
 /// Turns `--endpoints A token list` into `token list --endpoints A`, and returns `vaultdb token list`.
 pub fn move_command_first(root: &clap::Command, args: &mut [OsString]) -> String {
     let flags = leading_client_flags(args);
-    let (mut command, mut names) = (root, vec![root.get_name()]);
+    let mut command = root;
+    let mut names = vec![root.get_name()];
     let mut words = args[flags..].iter();
     while let Some(inner) = words.next().and_then(|word| command.find_subcommand(word)) {
         names.push(inner.get_name());

@@ -130,7 +130,7 @@ fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<M
             Err(refused)
         }
         (Some(secrets), _, _) => Ok(Mode::Known(secrets)),
-        // It would create a cluster of its own.
+        // The node would create a cluster of its own.
         (None, Some(_), _) if config.join.is_empty() => {
             refuse("a join token needs -join with the HTTP address of a member")
         }

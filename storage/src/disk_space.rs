@@ -76,7 +76,7 @@ impl Ballast {
         Self { path: data_dir.join(BALLAST_FILE) }
     }
 
-    /// Its size; 0 if it does not exist.
+    /// Returns the size of the file, or 0 if it does not exist.
     pub fn bytes(&self) -> io::Result<u64> {
         let found = durable_fs::if_exists(&self.path, fs::symlink_metadata(&self.path))?;
         Ok(found.map_or(0, |file| file.len()))

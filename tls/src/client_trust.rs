@@ -55,7 +55,8 @@ impl ClientTrust {
     /// # Errors
     /// If the file cannot be used.
     pub fn open(secrets: &ClusterSecrets, file: Option<&Path>) -> Result<Arc<Self>, TlsError> {
-        let (mut own, mut of_nodes) = (Vec::new(), RootCertStore::empty());
+        let mut own = Vec::new();
+        let mut of_nodes = RootCertStore::empty();
         for secret in secrets.all() {
             own.push(Authority::derive_for_clients(secret)?.certificate().clone());
             of_nodes.add(Authority::derive(secret)?.certificate().clone())?;

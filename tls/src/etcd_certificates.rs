@@ -173,8 +173,8 @@ impl Peers {
         match self.verify_for(&[Purpose::Server], own, issuers) {
             Ok(()) => Ok(()),
             Err(Unusable::Issuer(_)) if self.rules.is_upgraded => {
-                let (own, algorithms) =
-                    (ParsedCertificate::try_from(own)?, provider().signature_verification_algorithms.all);
+                let own = ParsedCertificate::try_from(own)?;
+                let algorithms = provider().signature_verification_algorithms.all;
                 verify_server_cert_signed_by_trust_anchor(
                     &own,
                     &self.authorities.read().store,

@@ -49,7 +49,8 @@ impl Restrictions {
             return Err(format!("has none of the allowed host names: {}", hosts.join(", ")));
         }
         let Some(file) = revocation_list.clone() else { return Ok(()) };
-        let (chain, turn) = (chain.to_vec(), READS.acquire().await);
+        let chain = chain.to_vec();
+        let turn = READS.acquire().await;
         let check = move || {
             let _turn = turn;
             match is_revoked(&file, &chain) {

@@ -147,7 +147,8 @@ pub(crate) fn authorize(
 /// Cuts off a stream soon after its token was revoked or has expired.
 pub(crate) fn end_with_token(worker: &Rc<Worker>, caller: &Caller, reply: Reply) -> Reply {
     let (Some(_), Content::Stream(_)) = (caller.principal(), &reply.content) else { return reply };
-    let (worker, caller) = (Rc::clone(worker), caller.clone());
+    let worker = Rc::clone(worker);
+    let caller = caller.clone();
     reply.cut_off_after(async move {
         caller.ended(&worker.node).await;
         NO_LONGER_VALID

@@ -60,7 +60,8 @@ impl Connection {
     /// If the client's address has too many connections, or if a TLS handshake fails, takes too long, or is not complete
     /// when the server stops.
     pub(crate) async fn open(stream: TcpStream, shared: &Shared) -> io::Result<Self> {
-        let (options, client) = (&shared.options, stream.peer_addr()?);
+        let options = &shared.options;
+        let client = stream.peer_addr()?;
         let place = shared.connection_limit.admit(client.ip())?;
         let socket = Socket::new(stream, options.stall_timeout, options.tcp_user_timeout);
         let (stream, certificate): (Box<dyn Transport>, _) = match &options.tls {
@@ -79,7 +80,8 @@ impl Connection {
     }
 
     pub(crate) fn new(client: Option<SocketAddr>, stream: Box<dyn Transport>) -> Self {
-        let (pipeline, held_back) = (Pipeline::default(), Bytes::new());
+        let pipeline = Pipeline::default();
+        let held_back = Bytes::new();
         Self {
             client,
             stream,

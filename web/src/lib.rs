@@ -126,9 +126,11 @@ fn serve_connections(
     let head_timeout = shared.options.request_head_timeout;
     let http =
         http_service(shared.stop.clone(), &shared.options, move |request| Rc::clone(&router).serve(request));
-    let (callers, own_address) = (shared.edge.callers.clone(), shared.own_address);
+    let callers = shared.edge.callers.clone();
+    let own_address = shared.own_address;
     let http = apply_fn_factory(http, move |connection: Connection, http: &_| {
-        let (client, spare) = (connection.client(), connection.spare());
+        let client = connection.client();
+        let spare = connection.spare();
         let requests = connection.pipeline().run(http.call((connection, client)), head_timeout);
         ClientConnection::new(callers.clone(), client.unwrap_or(own_address).ip())
             .serve(unless_expired(spare, requests))

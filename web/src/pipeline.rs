@@ -24,7 +24,7 @@ use crate::route::Route;
 
 /// Requests that wait for an earlier one to be answered. actix-http decodes no more once there are 16.
 pub(crate) const WAITING_MAX: usize = 15;
-/// Their heads and bodies. One more read of up to 128 KiB may come on top.
+/// This limits the heads and bodies of the waiting requests. One more read of up to 128 KiB may come on top.
 const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// actix-http decodes nothing behind a body of which this much has not been read.
 const UNREAD_BYTES_MAX: usize = 32 * 1024;
@@ -208,7 +208,7 @@ impl Pipeline {
     /// Runs the server of the connection, and wakes it when it can have more.
     ///
     /// # Errors
-    /// Those of the server, and if a head is not complete after `head_timeout`.
+    /// Fails if the server does, and if a head is not complete after `head_timeout`.
     pub(crate) fn run<F: Future<Output = Result<(), DispatchError>>>(
         self,
         server: F,

@@ -134,7 +134,7 @@ pub(crate) struct Problem {
 
 #[derive(Serialize)]
 struct Body<'a> {
-    /// It is a URN, because a web address could break.
+    /// The type is a URN, because a web address could break.
     r#type: fmt::Arguments<'a>,
     title: &'static str,
     status: u16,

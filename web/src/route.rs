@@ -117,33 +117,33 @@ pub(crate) type MethodRow = (Verb, Access, &'static [&'static str]);
 pub(crate) enum Flag {
     /// The route is for keys, leases or locks. A tiebreaker refuses it, and its slow requests are logged.
     Data,
-    /// Its requests count as reads and writes of keys. Watches and locks do not, because their time is that of a wait.
+    /// The route's requests count as reads and writes of keys. Watches and locks do not, because their time is that of a wait.
     Traffic,
     /// `GET` reads replicated state, at a consistency level of the client's choice.
     ReadsState,
     /// The client may continue from a revision later, so the response names the cluster.
     Resumable,
-    /// It is served above the limit of connections, because it is short and shows what is wrong.
+    /// The route is served above the limit of connections, because it is short and shows what is wrong.
     Probe,
     /// Operators examine a cluster with `GET`, so that works without a quorum.
     Diagnostic,
-    /// It is for fault injection. All its methods work without a quorum.
+    /// The route is for fault injection. All its methods work without a quorum.
     Faults,
-    /// It is for users or roles. All its requests are audited, as on the etcd port. The name in its path has no slash.
+    /// The route is for users or roles. All its requests are audited, as on the etcd port. The name in its path has no slash.
     Users,
-    /// Its changes are always audited.
+    /// The route's changes are always audited.
     AuditChanges,
-    /// Its changes are audited if writes of keys are.
+    /// The route's changes are audited if writes of keys are.
     AuditWrites,
     /// `GET` is audited: a backup has all data, and the cluster secret makes a node a member.
     AuditDownloads,
     /// A change refuses every unknown parameter, which may have been meant to narrow what cannot be taken back.
     StrictChanges,
-    /// It refuses the parameters with which other routes select data, or it would return other data than was asked for.
+    /// The route refuses the parameters with which other routes select data, or it would return other data than was asked for.
     StrictRange,
-    /// It ignores all unknown parameters, because load balancers and scrapers add their own.
+    /// The route ignores all unknown parameters, because load balancers and scrapers add their own.
     AnyParameters,
-    /// It is served under any host name.
+    /// The route is served under any host name.
     AnyHost,
 }
 

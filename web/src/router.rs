@@ -108,7 +108,7 @@ impl Router {
             // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
             drop(payload);
             match self.wait_and_read(call).await {
-                // It reveals nothing, and its time may be up.
+                // Such an error reveals nothing, and the request's time may be up.
                 Err(problem) if problem.code.status().is_server_error() => Err(problem),
                 answer => call.recheck_token(&self.worker).await.and(answer),
             }
@@ -275,7 +275,8 @@ impl Router {
     /// Clients take a 429 for "not applied", so it must not replace the answer to a write.
     fn count_unsent(&self, (route, verb): (Route, Verb), reply: Reply) -> Result<Reply, Problem> {
         let is_data = reply.consistency.is_some() || route == Route::Txn;
-        let (is_write, revision) = (!verb.is_read() && reply.consistency.is_none(), reply.revision);
+        let is_write = !verb.is_read() && reply.consistency.is_none();
+        let revision = reply.revision;
         let counted = reply.count_unsent(&self.worker.shared.unsent_answers, is_data);
         counted
             .map_err(|problem| if is_write { Problem { revision, ..problem.after_write() } } else { problem })

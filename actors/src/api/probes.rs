@@ -104,7 +104,7 @@ async fn await_callers(replica: &dyn Replica, deadline: Instant) -> Option<Strin
 /// unready at the same time.
 ///
 /// # Errors
-/// Those of the read.
+/// Returns the errors of the read.
 pub async fn serves_reads(handle: &WorkerHandle, deadline: Instant) -> Result<(), ReadError> {
     let is_deleting = || {
         handle

@@ -152,7 +152,8 @@ impl Handler<VerifyCopy> for FollowActor {
         VerifyCopy { source, epoch, scope }: VerifyCopy,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        let (standby, audit) = (self.standby.clone(), self.audit.clone());
+        let standby = self.standby.clone();
+        let audit = self.audit.clone();
         let verified = async move { verify(&Session::new(&standby, &source, epoch), &audit, scope).await };
         WhileAwaited(verified.boxed_local())
     }
@@ -230,7 +231,7 @@ async fn replicate_while_leading(standby: &Standby, source: &Source, epoch: u64)
 
 /// Asks the source for its revision: regularly, and at once when a read waits. All reads share one request at a time.
 ///
-/// It has a connection of its own, so that no response waits behind a page or a large revision.
+/// The poll has a connection of its own, so that no response waits behind a page or a large revision.
 async fn poll_revision(standby: &Standby, source: &Source) -> Infallible {
     let contact = &standby.state.source_contact;
     let mut connection = None;
@@ -240,7 +241,8 @@ async fn poll_revision(standby: &Standby, source: &Source) -> Infallible {
     // After a stop, another source or an earlier state of this one may be followed.
     standby.arrivals.take();
     loop {
-        let (position, question) = (standby.replica.store().revision(), contact.begin_question());
+        let position = standby.replica.store().revision();
+        let question = contact.begin_question();
         let head = ask_revision(standby, source, &mut connection, &turn).await;
         let head = head.and_then(|head| check_not_behind(&head, position).map(|()| head));
         let is_answered = head.is_ok();

@@ -1,6 +1,6 @@
 //! Keeps the tokens, users and roles equal to those of the source, in a cluster that was told to take them.
 //!
-//! It has a connection of its own, so a revocation also arrives while the keys are held up.
+//! This task has a connection of its own, so a revocation also arrives while the keys are held up.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -109,18 +109,20 @@ async fn attempt(
     let Standby { replica, state, .. } = session.standby;
     replica.read_barrier(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
     // Before the source is asked: if a later answer is applied first, this one is stale.
-    let (taken, local) = (current(session)?, replica.tokens());
+    let taken = current(session)?;
+    let local = replica.tokens();
     let unchanged = settled.as_ref().filter(|settled| Arc::ptr_eq(&settled.local, &local));
     let asked = connection.client.credentials(unchanged.and_then(|settled| settled.source_version));
     let Some(source) = connection.call(READ_TIMEOUT, asked).await? else { return Ok(()) };
-    let (source_version, own_mark) =
-        (source.version, state.options.cluster_secrets.as_ref().map(|secrets| secrets.current().mark()));
+    let source_version = source.version;
+    let own_mark = state.options.cluster_secrets.as_ref().map(|secrets| secrets.current().mark());
     let inputs = (local.clone(), taken.clone());
     let planned = spawn_blocking(move || plan(&inputs.0, &inputs.1, source, own_mark));
     let (changes, missing) = planned.await.map_err(|_| ReadError::Unavailable)?;
     let mut sequence = taken.sequence;
     for changes in changes.chunks(CREDENTIAL_CHANGES_MAX) {
-        let (changes, report) = (changes.to_vec(), None);
+        let changes = changes.to_vec();
+        let report = None;
         session.propose(FollowStep::TakeCredentials { sequence, changes, report }).await?;
         sequence += 1;
     }

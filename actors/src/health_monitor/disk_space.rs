@@ -267,7 +267,8 @@ impl<D: Disk> Watch<D> {
         let thresholds = self.thresholds(space, ballast);
         self.shares = if is_store_open { thresholds.ballast } else { Shares::default() };
         let free_bytes = self.disk_budget.effective_free_bytes(space.free_bytes);
-        let (old, released) = (self.level, thresholds.ballast.total().saturating_sub(ballast));
+        let old = self.level;
+        let released = thresholds.ballast.total().saturating_sub(ballast);
         self.level = thresholds.level(old, free_bytes, released);
         let exceeded = self.options.quota_bytes.filter(|quota| self.disk_budget.store().bytes > *quota);
         let has_quota_changed = std::mem::replace(&mut self.exceeded, exceeded) != exceeded;
@@ -329,7 +330,8 @@ impl DiskSpaceWatch {
         }
         report(state, watch.measure());
         let stop = Arc::new(AtomicBool::new(false));
-        let (own_state, stopped) = (state.clone(), stop.clone());
+        let own_state = state.clone();
+        let stopped = stop.clone();
         let run = move || loop {
             // A burst of writes ends the wait early.
             park_timeout(if watch.disk_budget.has_room_for_copy() {

@@ -124,7 +124,8 @@ impl HealthMonitor {
 
     /// Sends a probe, unless the last one is not answered yet.
     fn probe_actor(&mut self, actor: &dyn Component, ctx: &mut Context<Self>) {
-        let (state, now) = (actor.state().clone(), self.time.get());
+        let state = actor.state().clone();
+        let now = self.time.get();
         let generation = state.generation();
         if let Some((_, silence)) = self.probes.get_mut(&state.id).filter(|(probed, _)| *probed == generation)
         {
@@ -188,9 +189,11 @@ impl HealthMonitor {
     fn check_store_reads(&mut self, ctx: &mut Context<Self>) {
         let Some(replica) = self.state.replica().cloned() else { return };
         let component = self.state.passive(ComponentId::StoreReads).clone();
-        let (now, options) = (self.time.get(), self.state.options.health);
+        let now = self.time.get();
+        let options = self.state.options.health;
         if let Some((read, since)) = &mut self.store_read {
-            let (delay, what) = (now.saturating_sub(*since), "a read of the store has been waiting");
+            let delay = now.saturating_sub(*since);
+            let what = "a read of the store has been waiting";
             match read.now_or_never() {
                 Some(Ok(())) => {}
                 Some(Err(panic)) => self.note_store_error(&component, panic.to_string()),
@@ -202,7 +205,8 @@ impl HealthMonitor {
                 }
             }
         }
-        let (monitor, key) = (ctx.address(), Key::new(PROBE_KEY).expect("a valid key"));
+        let monitor = ctx.address();
+        let key = Key::new(PROBE_KEY).expect("a valid key");
         let read = spawn_blocking(move || {
             let result = replica.get(&key).map(drop);
             // Only news wakes the monitor.
@@ -266,7 +270,8 @@ impl HealthMonitor {
     /// Reported without hysteresis, and with events of its own while the node is rebuilt.
     fn check_integrity(&self, status: Option<&ClusterStatus>) {
         let Some((replica, status)) = self.state.replica().zip(status) else { return };
-        let (integrity, events) = (replica.integrity(), &self.state.events);
+        let integrity = replica.integrity();
+        let events = &self.state.events;
         let component = self.state.passive(ComponentId::Integrity);
         if let Some(repair) = &integrity.last_repair {
             self.cluster_events.report_once(repair, events);

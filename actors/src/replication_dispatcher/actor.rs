@@ -53,7 +53,8 @@ impl ReplicationDispatcher {
             let queue = Queue::new(ack, replica.clone(), options.clone(), counters.clone());
             Sender::new(queue, raft.clone(), ctx.address().downgrade().recipient())
         };
-        let (majority, early) = (sender(Ack::Majority), sender(Ack::Leader));
+        let majority = sender(Ack::Majority);
+        let early = sender(Ack::Leader);
         Self { majority, early, counters, _exit_notice: exit_notice }
     }
 }
@@ -131,7 +132,8 @@ impl Handler<GetReplicationStatus> for ReplicationDispatcher {
     type Result = MessageResult<GetReplicationStatus>;
 
     fn handle(&mut self, _: GetReplicationStatus, _: &mut Context<Self>) -> Self::Result {
-        let (majority, early) = (self.majority.queue.status(), self.early.queue.status());
+        let majority = self.majority.queue.status();
+        let early = self.early.queue.status();
         MessageResult(ReplicationStatus {
             pending: majority.pending + early.pending,
             pending_bytes: majority.pending_bytes + early.pending_bytes,

@@ -138,7 +138,8 @@ impl Queue {
         let commands_max = self.options.batch_commands_max.max(1);
         let mut waiting = self.waiting.borrow_mut();
         let expected = waiting.len().min(commands_max);
-        let (mut batch, mut commands) = (Vec::with_capacity(expected), Vec::with_capacity(expected));
+        let mut batch = Vec::with_capacity(expected);
+        let mut commands = Vec::with_capacity(expected);
         let mut cost = 0;
         while batch.len() < commands_max {
             let fits = |next: &QueuedWrite| batch.is_empty() || cost + next.write.cost <= BATCH_COST_MAX;
@@ -232,7 +233,7 @@ impl Waiting {
         self.unsent.push(&queued.write.flow.clone(), queued.write.cost, queued);
     }
 
-    /// Those of a later or an earlier batch may be back already.
+    /// The writes of a later or an earlier batch may be back already.
     pub fn put_back(&mut self, refused: Vec<QueuedWrite>) {
         refused.into_iter().rev().for_each(|queued| self.refused.push_front(queued));
         self.refused.make_contiguous().sort_by_key(|queued| queued.write.arrived);

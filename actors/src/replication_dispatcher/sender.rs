@@ -153,7 +153,8 @@ async fn send(sender: &Sender, batch: Batch) -> Outcomes {
     if batch.leader.is_some() || batch.ack == Ack::Leader {
         return sender.queue.replica.replicate(batch).await;
     }
-    let (count, delivered) = (batch.commands.len(), Delivered::default());
+    let count = batch.commands.len();
+    let delivered = Delivered::default();
     if let Ok(request) = sender.raft.send(Propose { batch, delivered: delivered.clone() }) {
         if let Ok(outcomes) = request.await {
             return outcomes;

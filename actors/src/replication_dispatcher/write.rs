@@ -76,8 +76,10 @@ impl PendingWrite {
     pub fn touching(keys: u64, command: Command, ack: Ack, deadline: Instant) -> Arc<Self> {
         let bytes = command.payload_bytes() + OVERHEAD_BYTES;
         let command = Arc::new(command);
-        let (state, arrived) = (AtomicU8::new(QUEUED), Instant::now());
-        let (flow, cost) = (Flow::current(), bytes as u64 + keys * KEY_COST);
+        let state = AtomicU8::new(QUEUED);
+        let arrived = Instant::now();
+        let flow = Flow::current();
+        let cost = bytes as u64 + keys * KEY_COST;
         Arc::new(Self {
             state,
             refusing_leader: Mutex::default(),

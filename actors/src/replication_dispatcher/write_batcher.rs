@@ -41,7 +41,8 @@ impl WriteBatcher {
             has_writes: Rc::default(),
             results: Arc::default(),
         });
-        let (weak, has_writes) = (Rc::downgrade(&batcher), batcher.has_writes.clone());
+        let weak = Rc::downgrade(&batcher);
+        let has_writes = batcher.has_writes.clone();
         spawn_local(send_batches(weak.clone(), has_writes, dispatcher, state));
         spawn_local(deliver_results(weak, batcher.results.clone()));
         batcher
@@ -54,7 +55,8 @@ impl WriteBatcher {
             return Err(WriteError::Unavailable);
         }
         let ticket = Ticket::new(write.clone());
-        let (log_index, leader) = (Cell::new(None), self.state.known_leader());
+        let log_index = Cell::new(None);
+        let leader = self.state.known_leader();
         let _timer = stopwatch::time_with(|| self.explain_wait(&write, log_index.get(), leader));
         match timeout_at(deadline.into(), self.submit(write.clone())).await {
             Ok(Ok(result)) => result.inspect(|committed| log_index.set(Some(committed.log_id.index))),

@@ -46,7 +46,7 @@ pub(crate) enum ComponentId {
     Source,
     /// The age of the continuous backup.
     Backup,
-    /// Its uploader.
+    /// The uploader of the continuous backup.
     BackupUploader,
     /// Whether the cluster follows the flags of this node.
     Settings,

@@ -38,9 +38,9 @@ pub struct Clocks {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ThreadStats {
-    /// It runs, or waits for a processor.
+    /// The thread runs, or waits for a processor.
     pub is_runnable: bool,
-    /// It waits for a lock, or for the kernel to provide memory or to read its code from the disk.
+    /// The thread waits for a lock, or for the kernel to provide memory or to read its code from the disk.
     pub is_held_up: bool,
     /// Processor time used since it started.
     pub used: Duration,

@@ -40,7 +40,8 @@ pub(crate) async fn scan_history<T: Send + 'static>(
     let flow = Flow::current();
     let permit = acquire(permits, flow.expected_scan_cost(), 1, deadline.at()).await?;
     let progress = StopOnDrop(Arc::default(), flow);
-    let (replica, reported) = (replica.clone(), progress.0.clone());
+    let replica = replica.clone();
+    let reported = progress.0.clone();
     let scan = run(permit, move || Ok(read(&replica.store().history(true)?.reporting(reported))?));
     while_progressing(scan, || progress.0.steps(), deadline).await
 }
@@ -60,7 +61,8 @@ async fn while_progressing<T>(
     deadline: Deadline,
 ) -> Result<T, ReadError> {
     let mut scan = pin!(scan);
-    let (mut until, mut seen) = (deadline.renewed(Instant::now()).at(), 0);
+    let mut until = deadline.renewed(Instant::now()).at();
+    let mut seen = 0;
     loop {
         if let Ok(done) = timeout_at(until.into(), &mut scan).await {
             return done;

@@ -158,7 +158,9 @@ impl Supervisor {
 
     fn schedule_restart(&mut self, index: usize, cause: &FailureCause, ctx: &mut Context<Self>) {
         let options = &self.state.options;
-        let (now, window, restarts_max) = (Instant::now(), options.restart_window, options.restarts_max);
+        let now = Instant::now();
+        let window = options.restart_window;
+        let restarts_max = options.restarts_max;
         let child = &mut self.children[index];
         let id = child.id();
         child.recent_restarts.retain(|at| now.duration_since(*at) < window);
@@ -238,13 +240,15 @@ impl Supervisor {
     }
 
     fn watch_health_monitor(&mut self, ctx: &mut Context<Self>) {
-        let (now, heartbeat_ms) = (self.time.advance(Instant::now()), self.state.heartbeat_ms());
+        let now = self.time.advance(Instant::now());
+        let heartbeat_ms = self.state.heartbeat_ms();
         if heartbeat_ms != self.heartbeat.0 {
             self.heartbeat = (heartbeat_ms, Silence::new(now));
             return;
         }
         let Some(index) = self.position(ComponentId::Health) else { return };
-        let (monitor, options) = (self.children[index].component.state(), &self.state.options);
+        let monitor = self.children[index].component.state();
+        let options = &self.state.options;
         let thread = monitor.thread_stats(&*options.system_stats);
         if self.heartbeat.1.is_hang(now, thread, options.health.probe_failed) {
             let generation = monitor.generation();

@@ -22,7 +22,7 @@ const SCANNED_KEYS: u64 = 10_000;
 const SMALL_RANGE_KEYS: u64 = 10;
 const WATCH_STREAMS: usize = 2_000;
 const ROUND_MAX: Duration = Duration::from_secs(10);
-/// It outlasts every run. The lease is revoked at the end.
+/// The lease outlasts every run, and is revoked at the end.
 const LEASE_SECONDS: i64 = 3_600;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -55,7 +55,8 @@ pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
 }
 
 async fn start_healed(options: &BootOptions) -> Result<Consensus, BootError> {
-    let (mut need, mut kind) = (None, DamageKind::Files);
+    let mut need = None;
+    let mut kind = DamageKind::Files;
     for _ in 0..HEALINGS_MAX {
         let reason = match start(options, need.take()).await {
             Err(BootError::Corrupt(reason)) => reason,
@@ -78,7 +79,8 @@ async fn start(options: &BootOptions, need: Option<Need>) -> Result<Consensus, B
     if let Some(damage) = journal.and_then(|journal| journal.damage) {
         return Err(BootError::Corrupt(damage.reason));
     }
-    let (listener, me) = (options.raft_port()?, options.member(&identity)?);
+    let listener = options.raft_port()?;
+    let me = options.member(&identity)?;
     log::info!("{} (id {}) of cluster {}", me.name, me.id, me.cluster_id);
     let config = ConsensusConfig {
         node: options.node.clone(),

@@ -1,6 +1,6 @@
 //! Decides the next step of a node that starts. It is a pure function, which `consensus/tests/start_model` checks in every state.
 //!
-//! It keeps five rules (ADR 49):
+//! The decision keeps five rules (ADR 49):
 //!
 //! 1. No second cluster by accident: a cluster that empty nodes have founded gives way to an older one that has a leader and lists
 //!    all its members.

@@ -28,7 +28,7 @@ pub(super) struct ClusterBootstrap {
     me: Newcomer,
     pub link: Link,
     pub callers: Callers,
-    /// It is gone once the node changes its directory.
+    /// The holder is gone once the node changes its directory.
     holder: Weak<Holder>,
     /// The node is a member that only lacks a state.
     is_repairing: bool,
@@ -82,7 +82,9 @@ impl ClusterBootstrap {
     /// Tells the others about an empty cluster that is durable here. One that is not reached finds out by itself.
     pub fn tell_founders(&self, plan: &Plan) {
         for founder in plan.founders.iter().filter(|founder| founder.instance != self.me.instance) {
-            let (link, raft, plan) = (self.link.clone(), founder.addr.raft.clone(), plan.clone());
+            let link = self.link.clone();
+            let raft = founder.addr.raft.clone();
+            let plan = plan.clone();
             spawn(async move {
                 if let Err(reason) = ask(CALL_TIMEOUT, &link, &raft, FormCall::Begun(plan)).await {
                     log::debug!("{raft} was not told about the new cluster: {reason}");

@@ -39,7 +39,7 @@ pub(super) struct Need {
     pub reason: String,
     /// What the node keeps if a member gives it a state. `None` if it must be rebuilt under a new id.
     pub kept: Option<(Identity, IntactLog)>,
-    /// Its state or its snapshot is intact, and may heal others.
+    /// The node's state or its snapshot is intact, and may heal others.
     pub has_state: bool,
 }
 
@@ -53,7 +53,8 @@ pub(super) enum Healed {
 /// `suspected` is why the data did not open.
 pub(super) async fn heal(options: &BootOptions, suspected: Damage) -> Result<Healed, BootError> {
     let Some(dir) = options.node.data_dir.clone() else { return Err(BootError::Fatal(suspected.reason)) };
-    let (node, may_repair) = (options.node.clone(), options.rebuild_after_corruption);
+    let node = options.node.clone();
+    let may_repair = options.rebuild_after_corruption;
     log::warn!("{}: verifying all data", suspected.reason);
     spawn_blocking(move || heal_directory(&dir, &node, may_repair, suspected)).await?
 }
@@ -148,7 +149,9 @@ pub(super) async fn fetch_snapshot(
         Ok(offer) => offer,
         Err(error) => return Ok(Err(error)),
     };
-    let (own_dir, node, offered) = (dir.to_owned(), options.node.clone(), offer.clone());
+    let own_dir = dir.to_owned();
+    let node = options.node.clone();
+    let offered = offer.clone();
     let prepare = move || {
         let stage = open_stage(&own_dir, &node)?;
         let received: u64 = stage.receive_snapshot(offered.clone())?.received().iter().sum();
@@ -159,7 +162,9 @@ pub(super) async fn fetch_snapshot(
         Ok(snapshot) => snapshot,
         Err(error) => return Ok(Err(error)),
     };
-    let (dir, node, log) = (dir.to_owned(), options.node.clone(), *log);
+    let dir = dir.to_owned();
+    let node = options.node.clone();
+    let log = *log;
     let reason = need.reason.clone();
     let adopt = move || {
         if let Some(fork) = find_fork(&stage, &snapshot, log)? {

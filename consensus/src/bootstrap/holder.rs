@@ -30,7 +30,7 @@ pub(super) struct Holder {
     pub link: Link,
     data_dir: PathBuf,
     store: StoreOptions,
-    /// It is built for the first member that asks. Until then, the directory stays as it is.
+    /// The snapshot is built for the first member that asks. Until then, the directory stays as it is.
     snapshot: OnceCell<Snapshot>,
 }
 
@@ -56,7 +56,8 @@ impl Holder {
             let response = self.answer(request).await;
             io::Result::Ok((id, response.unwrap_or_else(|error| Response::Refused(error.to_string()))))
         });
-        let (mut answers, mut out) = (requests.buffer_unordered(SNAPSHOT_CHUNKS_MAX), Vec::new());
+        let mut answers = requests.buffer_unordered(SNAPSHOT_CHUNKS_MAX);
+        let mut out = Vec::new();
         while let Some(answer) = timeout(STEP_MAX, answers.next()).await? {
             let (id, response) = answer?;
             message::push_frame(&mut out, id, &response)?;

@@ -372,7 +372,9 @@ impl<'a> Start<'a> {
 
     /// Does what `vaultdb recover` does, unless the node is alone and in service already.
     async fn force(&mut self) -> Result<Outcome, BootError> {
-        let (dir, node, me) = (self.dir()?.to_owned(), self.options.node.clone(), self.facts.me.clone());
+        let dir = self.dir()?.to_owned();
+        let node = self.options.node.clone();
+        let me = self.facts.me.clone();
         let force = move || {
             let survivor = Survivor::open(&dir, &me.name, node.store, node.log)?;
             let known = survivor.facts();

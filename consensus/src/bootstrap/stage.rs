@@ -35,8 +35,9 @@ pub(super) async fn restore(
     proposal: Proposal,
 ) -> Result<(), BootError> {
     let restorer = options.restorer.clone().expect("a node with data to restore has a restorer");
-    let (node, secrets, data_dir) =
-        (options.node.clone(), options.cluster_secrets.clone(), data_dir.to_owned());
+    let node = options.node.clone();
+    let secrets = options.cluster_secrets.clone();
+    let data_dir = data_dir.to_owned();
     // Without peers, the node would restore the backup again after the loss of its disk. Then it must give way as if it had founded.
     let is_alone = options.restores_backup() && options.entry == Entry::Alone && !options.forces;
     let restore = move || {
@@ -70,7 +71,8 @@ fn enrolment(me: &Newcomer, Proposal { mut voters, learners }: Proposal) -> Vec<
         let instance = me.foreign.as_ref().map(|data| data.learner_instance(learner.id));
         (PeerNode { name: learner.name, addr, stays_learner: true }, instance)
     });
-    let (mut entries, mut nodes) = (Vec::new(), BTreeMap::new());
+    let mut entries = Vec::new();
+    let mut nodes = BTreeMap::new();
     for (id, (node, instance)) in (FIRST_NODE_ID..).zip(voters.chain(learners)) {
         let register = Command::RegisterNode { name: node.name.clone(), instance, addr: node.addr.clone() };
         entries.push(Op::Command(register.into()));
@@ -88,7 +90,8 @@ pub(super) async fn copy(
     member: Identity,
     donors: &[Donor],
 ) -> Result<Result<(), CallError>, BootError> {
-    let (stage, store) = (data_dir.join(STAGE), options.node.store.clone());
+    let stage = data_dir.join(STAGE);
+    let store = options.node.store.clone();
     let open = move || create_dir(&stage).and_then(|()| StateMachine::open(&stage, store));
     let store = Arc::new(spawn_blocking(open).await??);
     let fetched = match first_offer(options, &member, donors, |_| true).await? {
@@ -99,7 +102,8 @@ pub(super) async fn copy(
         Ok(snapshot) => snapshot,
         Err(error) => return Ok(Err(error)),
     };
-    let (node, data_dir) = (options.node.clone(), data_dir.to_owned());
+    let node = options.node.clone();
+    let data_dir = data_dir.to_owned();
     let install = move || {
         store.install_snapshot(&snapshot)?;
         finish(&data_dir, &node, Arc::into_inner(store).expect("the fetch has ended"), &member)
@@ -114,7 +118,8 @@ fn finish(
     store: StateMachine,
     member: &Identity,
 ) -> Result<(), BootError> {
-    let (stage, applied) = (data_dir.join(STAGE), store.applied().log_id.unwrap_or_default());
+    let stage = data_dir.join(STAGE);
+    let applied = store.applied().log_id.unwrap_or_default();
     drop(store);
     begin_log(&stage, node.log.clone(), applied, member.node_id.expect("a member has an id"))?;
     member.save(&stage)?;
@@ -124,7 +129,8 @@ fn finish(
 
 /// The folder with the identity that counts. That is the stage while its data are being moved.
 pub(super) fn place_of_identity(data_dir: &Path) -> PathBuf {
-    let (stage, has_identity) = (data_dir.join(STAGE), |dir: &Path| dir.join(identity::FILE.name).exists());
+    let stage = data_dir.join(STAGE);
+    let has_identity = |dir: &Path| dir.join(identity::FILE.name).exists();
     match has_identity(&stage) && !has_identity(data_dir) {
         true => stage,
         false => data_dir.into(),

@@ -37,7 +37,7 @@ pub enum WaitReason {
 /// What a node that is not ready tells its operator.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Notice {
-    /// It names other nodes and clusters.
+    /// This text names other nodes and clusters.
     pub situation: String,
     pub ways_out: String,
 }
@@ -102,7 +102,8 @@ impl WaitReason {
     }
 
     fn ways_out(self, facts: &Facts) -> String {
-        let (force, reset) = (facts.mode.how_to_force(), facts.mode.how_to_reset());
+        let force = facts.mode.how_to_force();
+        let reset = facts.mode.how_to_reset();
         let join = facts.mode.how_to_name_peers();
         let (form, name) = match facts.mode {
             NodeMode::Native => ("--bootstrap-expect and --peers", "-id"),

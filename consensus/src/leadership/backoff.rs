@@ -22,7 +22,7 @@ pub struct Backoff {
     first_wait: Duration,
     /// What the second setback adds to it.
     step: Duration,
-    /// Their number, and the time of the last one.
+    /// The number of setbacks, and the time of the last one.
     setbacks: Option<(u32, Instant)>,
 }
 

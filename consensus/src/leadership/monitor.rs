@@ -146,7 +146,8 @@ impl Monitor {
         self.previous = std::mem::replace(&mut self.current, sample);
         self.checks += 1;
 
-        let (before, now) = (&self.previous, &self.current);
+        let before = &self.previous;
+        let now = &self.current;
         let count = |checks: u32, is_stalled| if is_stalled { checks.saturating_add(1) } else { 0 };
         let awaits_commit = before.last_log > before.committed.index && now.committed == before.committed;
         let awaits_apply = now.committed.index > now.applied && now.applied == before.applied;
@@ -272,7 +273,8 @@ impl Monitor {
 
     async fn step_down(&mut self, context: &Context, Transfer { reason, to }: Transfer) {
         let level = if reason == Reason::Outranked { log::Level::Info } else { log::Level::Warn };
-        let (why, successor) = (reason.describe(), context.peers.name(to));
+        let why = reason.describe();
+        let successor = context.peers.name(to);
         log::log!(
             level,
             "this node gives up leadership, because {why}: transferring leadership to {successor}"

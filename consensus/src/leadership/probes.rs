@@ -168,7 +168,8 @@ pub async fn can_lead(context: &Context, backlog: &Backlog, offer: Offer) -> Res
 
 /// Whether this node and the voters that pass the test are a majority.
 async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl Fn(NodeId) -> F) -> bool {
-    let (me, membership) = (context.me.id, context.membership());
+    let me = context.me.id;
+    let membership = context.membership();
     let is_majority = |passed: &BTreeSet<NodeId>| {
         let mut voter_sets = membership.get_joint_config().iter();
         voter_sets.all(|voters| voters.intersection(passed).count() >= majority(voters.len()))
@@ -195,7 +196,7 @@ async fn answers_ping(context: &Context, peer: NodeId) -> bool {
     context.call_peer(peer, Request::Ping, context.timing.election_timeout_ms_min).await.is_some()
 }
 
-/// It has a connection of its own: a packet that never arrives blocks all that follow it.
+/// The probe has a connection of its own: a packet that never arrives blocks all that follow it.
 async fn answers_large_probe(context: &Context, peer: NodeId) -> bool {
     let began = Instant::now();
     // Only the time counts. If the ping runs out of it, the probe gets the most.

@@ -160,7 +160,8 @@ pub(super) async fn begin_transfer(context: &Context, target: NodeId) -> Result<
     let earlier = context.last_transfer.lock().replace((term, tokio::time::Instant::now()));
     // This comes first, because the caller may be cancelled at any await. One such task serves the whole term.
     if earlier.is_none_or(|(earlier_term, _)| earlier_term != term) {
-        let (raft, limit) = (context.raft.clone(), context.timing.election_timeout_max());
+        let raft = context.raft.clone();
+        let limit = context.timing.election_timeout_max();
         let set_heartbeats = move |are_on| raft.runtime_config().heartbeat(are_on);
         spawn_on(&context.runtime, ensure_election(set_heartbeats, context.leadership.subscribe(), limit));
     }

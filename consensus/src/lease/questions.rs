@@ -64,7 +64,8 @@ impl KeepAliveSender {
 
 async fn serve(context: Arc<Context>, keeper: Arc<LeaseKeeper>, batch: Vec<Waiter>) {
     let (questions, waiters): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-    let (is_busy, mut leadership) = (questions.len() > 1, context.leadership.subscribe());
+    let is_busy = questions.len() > 1;
+    let mut leadership = context.leadership.subscribe();
     let asked = timeout(context.timing.election_timeout_max(), ask_leader(&context, &keeper, questions));
     let answers = tokio::select! {
         answers = asked => answers.ok().flatten(),

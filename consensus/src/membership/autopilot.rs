@@ -25,8 +25,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const VOTERS_MIN: usize = 3;
 
 pub async fn run(changes: Arc<MembershipChanges>) {
-    let (mut observations, mut leadership) =
-        (Observations::default(), changes.context.leadership.subscribe());
+    let mut observations = Observations::default();
+    let mut leadership = changes.context.leadership.subscribe();
     loop {
         if !changes.context.is_leader() {
             observations = Observations::default();

@@ -94,7 +94,8 @@ pub async fn check_certificates(context: &Context) -> Response {
 
 /// The next cluster version, if all members are reachable and support it.
 fn find_rise(context: &Context) -> Option<u32> {
-    let (me, peers) = (context.me.id, &context.peers);
+    let me = context.me.id;
+    let peers = &context.peers;
     let membership = context.membership();
     let supported = membership.nodes().map(|(id, _)| match *id == me {
         true => Some(context.store.versions()),

@@ -216,7 +216,8 @@ impl Survivor {
 
     /// Replaces the log by one with its readable entries after the state.
     fn salvage_log(&self) -> Result<DiskLog<LogPayload>, StorageError> {
-        let (path, applied) = (self.data_dir.join(SALVAGED_LOG), self.store.applied().log_id);
+        let path = self.data_dir.join(SALVAGED_LOG);
+        let applied = self.store.applied().log_id;
         let failed = StorageError::cannot("write", &path);
         remove(&path)?;
         let log = DiskLog::open(&path, self.log_options.clone())?;

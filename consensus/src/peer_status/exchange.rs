@@ -24,7 +24,8 @@ pub async fn spread_gossip(context: Arc<Context>, is_searching: impl Fn() -> boo
     let mut untold = BTreeSet::new();
     loop {
         context.tick(CHECK_INTERVAL).await;
-        let (membership, is_searching) = (context.membership(), is_searching());
+        let membership = context.membership();
+        let is_searching = is_searching();
         let known = Some((*membership.log_id(), context.peers.generation()));
         if spread != known || is_searching || !unresolved_members(context).is_empty() {
             spread = known;

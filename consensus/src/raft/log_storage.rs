@@ -131,7 +131,8 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (range, applied) = (to_range(&range), self.store.applied().log_id.map_or(0, |id| id.index + 1));
+        let range = to_range(&range);
+        let applied = self.store.applied().log_id.map_or(0, |id| id.index + 1);
         self.loaded.retain(|(end, _)| *end > applied);
         let free_bytes = LOADED_BYTES_MAX - self.loaded.iter().map(|(_, bytes)| bytes).sum::<usize>();
         let mut room_bytes = free_bytes;
@@ -193,7 +194,8 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         let mut hooks = Vec::new();
         let now = Instant::now();
         let with_id = |e: Entry| {
-            let (id, mut payload) = (log_id(&e.log_id), LogPayload::from(e.payload));
+            let id = log_id(&e.log_id);
+            let mut payload = LogPayload::from(e.payload);
             if let LogPayload::Command(command) = &mut payload {
                 assert!(
                     !command.is_placeholder(),
@@ -210,7 +212,8 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         if let (Some((first, _)), Some((last, _))) = (entries.first(), entries.last()) {
             self.stages.appended(first.index, last.index, now);
         }
-        let (stages, last_index) = (self.stages.clone(), entries.last().map(|(last, _)| last.index));
+        let stages = self.stages.clone();
+        let last_index = entries.last().map(|(last, _)| last.index);
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 stages.synced(last_index, now);

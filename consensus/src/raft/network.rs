@@ -108,7 +108,9 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     Box::pin(input.then(move |rpc| {
-        let (prev, sent, round_trips) = (rpc.prev_log_id, Instant::now(), network.round_trips.clone());
+        let prev = rpc.prev_log_id;
+        let sent = Instant::now();
+        let round_trips = network.round_trips.clone();
         let peers = network.connections.peers.clone();
         let call = connection.call(Request::Heartbeat(append(rpc)));
         async move {
@@ -136,7 +138,8 @@ where
         let (peers, sent) = (network.connections.peers.clone(), Instant::now());
         let pacing =
             (!rpc.entries.is_empty()).then(|| network.pacing.clone()).inspect(|pacing| pacing.sent(to, sent));
-        let (term, acknowledged) = (rpc.vote.leader_id.term, network.acknowledged.clone());
+        let term = rpc.vote.leader_id.term;
+        let acknowledged = network.acknowledged.clone();
         let must_match = acknowledged.includes(term, to, prev);
         let is_current = is_current(&rpc);
         let append = append(rpc);
@@ -198,7 +201,8 @@ async fn give_up(
     to: NodeId,
     last: u64,
 ) -> RPCError<TypeConfig> {
-    let (sent, limit) = (Instant::now(), Duration::from_millis(DISK_MS_MAX));
+    let sent = Instant::now();
+    let limit = Duration::from_millis(DISK_MS_MAX);
     while sent.elapsed() < limit {
         tokio::time::sleep(LAG_CHECK_INTERVAL).await;
         if transfers.is_some_and(|transfers| transfers.needs_snapshot(last)) {
@@ -288,7 +292,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Rpc<AppendResult<TypeConfig>> {
-        let (prev, last) = (rpc.prev_log_id, rpc.last_log_id());
+        let prev = rpc.prev_log_id;
+        let last = rpc.last_log_id();
         let call = self.connection.call(Request::Append(append(rpc)));
         append_result(append_answer(Duration::from_millis(DISK_MS_MAX), call).await?, prev, last)
     }

@@ -63,9 +63,11 @@ impl StateMachineAdapter {
         T: Send + 'static,
         F: Fn(&StateMachine) -> Result<T, StorageError> + Send + Sync + 'static,
     {
-        let (work, began) = (Arc::new(work), Instant::now());
+        let work = Arc::new(work);
+        let began = Instant::now();
         loop {
-            let (store, work) = (self.store.clone(), work.clone());
+            let store = self.store.clone();
+            let work = work.clone();
             match spawn_blocking(move || work(&store)).await.map_err(io::Error::other)? {
                 Err(StorageError::Vacant) if began.elapsed() < VACANT_WAIT_MAX => {
                     tokio::time::sleep(VACANT_CHECK_INTERVAL).await
@@ -80,7 +82,8 @@ impl StateMachineAdapter {
         let (Some((first, _)), Some((last, _))) = (run.entries.first(), run.entries.last()) else {
             return Ok(());
         };
-        let (first, last) = (first.index, last.index);
+        let first = first.index;
+        let last = last.index;
         let entries = std::mem::take(&mut run.entries);
         failpoint::reach("committed-unapplied");
         failpoint::panic("apply-panics");
@@ -152,7 +155,9 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
             built => built,
         };
         let snapshot = self.blocking(build).await?;
-        let (id, bytes, took_ms) = (&snapshot.meta().id, snapshot.bytes(), began.elapsed().as_millis());
+        let id = &snapshot.meta().id;
+        let bytes = snapshot.bytes();
+        let took_ms = began.elapsed().as_millis();
         if snapshot.has_files() {
             log::info!("built snapshot {id} of {bytes} bytes in {took_ms} ms");
         }
@@ -179,7 +184,8 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             let (mut entry, responder) = next?;
             let mut from_log = loaded.next();
             if matches!(&entry.payload, EntryPayload::Normal(command) if command.is_placeholder()) {
-                let (id, later) = (entry.log_id, entries.size_hint().0 as u64);
+                let id = entry.log_id;
+                let later = entries.size_hint().0 as u64;
                 if from_log.is_none() {
                     loaded = self.reader.read(id.index()..id.index() + 1 + later).await?.into_iter();
                     from_log = loaded.next();

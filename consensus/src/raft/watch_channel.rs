@@ -155,7 +155,8 @@ impl<T> Receiver<T> {
 
 impl<T: Send + Sync> WatchReceiver<WatchChannel, T> for Receiver<T> {
     fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
-        let (mut wait, seen) = (Wait { signal: &self.shared.signal, ticket: None }, &mut self.seen);
+        let mut wait = Wait { signal: &self.shared.signal, ticket: None };
+        let seen = &mut self.seen;
         poll_fn(move |task| wait.poll(seen, task.waker()))
     }
 

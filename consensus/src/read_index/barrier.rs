@@ -73,7 +73,9 @@ impl ReadBarrier {
         let last_round = Arc::new(LastRound { origin: started, begun: AtomicU64::new(0) });
         let batching = if share { ROUNDS } else { Batching { batch_max: 1, in_flight_max: 1, ..ROUNDS } };
         let queue = |option| {
-            let (context, read_index, last_round) = (context.clone(), read_index.clone(), last_round.clone());
+            let context = context.clone();
+            let read_index = read_index.clone();
+            let last_round = last_round.clone();
             let (waiters, queue) = mpsc::channel(WAITING_MAX);
             let rounds =
                 Arc::new(Rounds { context, read_index, last_round, option, has_its_place: false.into() });

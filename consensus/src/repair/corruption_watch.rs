@@ -38,7 +38,8 @@ pub async fn watch_corruption(context: Arc<Context>, data_dir: Option<PathBuf>) 
 pub async fn mark_corruption(store: &StateMachine, data_dir: Option<&Path>) -> Option<String> {
     let damage = store.damage()?;
     if let Some(dir) = data_dir {
-        let (dir, noted) = (dir.to_owned(), damage.clone());
+        let dir = dir.to_owned();
+        let noted = damage.clone();
         let marked = spawn_blocking(move || Journal::note_damage(&dir, noted));
         match timeout(MARK_MAX, marked).await {
             Ok(Ok(Ok(()))) => {}

@@ -55,7 +55,7 @@ pub enum Phase {
 
 /// Why data are quarantined, with a message for the operator.
 ///
-/// It is stored as one string. Release 0.6.0 refuses a record with a further field, and a node must be able to go back to it.
+/// A reason is stored as one string. Release 0.6.0 refuses a further field, and a node must be able to go back to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(from = "String", into = "String")]
 pub enum Reason {
@@ -92,7 +92,7 @@ struct Record {
     /// The only cluster that the node may join. In [`Phase::Found`] this field and the next two are set only if the previous
     /// phase was [`Phase::Joining`].
     cluster_id: Option<String>,
-    /// Its former id, which is never used again.
+    /// The node's former id, which is never used again.
     former_id: Option<NodeId>,
     /// HTTP addresses of the other members.
     peers: Vec<String>,
@@ -265,7 +265,7 @@ fn step(
         Phase::Moving => {
             let aside = data_dir.join(QUARANTINED);
             create_dir(&aside)?;
-            // They tell nothing about the damage, and the rebuild needs their space.
+            // Incoming snapshots tell nothing about the damage, and the rebuild needs their space.
             remove_incoming_snapshots(&data_dir.join("snapshots"));
             if let Some(part) = PARTS.iter().find(|part| data_dir.join(part).exists()) {
                 rename(&data_dir.join(part), &aside.join(part))?;
@@ -321,14 +321,16 @@ fn begin(
         return Err(refused(&format!("it is the {}th time within an hour", at_ms.len() + 1)));
     }
     at_ms.push(now_ms);
-    let (phase, reason) = (Phase::Moving, marked.reason.clone());
+    let phase = Phase::Moving;
+    let reason = marked.reason.clone();
     Ok(Record { phase, reason, cluster_id: Some(cluster_id), former_id, peers, at_ms, again: false })
 }
 
 /// Removes the data of earlier quarantines. But until a rebuild is complete, the first ones are kept: the peers may have lost
 /// their data meanwhile, and the node has only a part of them since.
 fn remove_earlier(data_dir: &Path, again: bool) -> Result<(), StorageError> {
-    let (aside, first) = (data_dir.join(QUARANTINED), data_dir.join(FIRST));
+    let aside = data_dir.join(QUARANTINED);
+    let first = data_dir.join(FIRST);
     match again {
         true if aside.exists() && !first.exists() => rename(&aside, &first),
         true => remove(&aside),

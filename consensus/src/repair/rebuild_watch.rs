@@ -40,7 +40,8 @@ pub async fn watch_rebuild(context: Arc<Context>, integrity: Arc<Integrity>, dat
 fn is_full_member(context: &Context) -> bool {
     let metrics = context.raft.metrics();
     let metrics = metrics.borrow_watched();
-    let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
+    let effective = &metrics.membership_config;
+    let committed = &metrics.committed_membership_config;
     let voters = voters_in_force(metrics.state, effective.membership(), committed.membership());
     let stays_learner = effective.get_node(&context.me.id).is_some_and(|node| node.stays_learner);
     voters.contains(&context.me.id)

@@ -140,7 +140,8 @@ impl Scrubber {
         if scrubbed.as_ref().is_err_and(StorageError::is_damage)
             && durably(|done| self.log.close_segment(done)).is_ok()
         {
-            let (store, last) = (&self.context.store, self.log.bounds().last);
+            let store = &self.context.store;
+            let last = self.log.bounds().last;
             for _ in (0..COMMIT_CHECKS_MAX).take_while(|_| store.applied().log_id < last) {
                 std::thread::sleep(STOP_CHECK);
             }

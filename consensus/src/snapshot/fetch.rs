@@ -44,7 +44,8 @@ impl Offers {
 
     /// Builds and verifies a snapshot of all that is applied, and keeps it for as long as the caller's connection lasts.
     pub async fn open(&self, caller: Caller) -> Result<Box<SnapshotMeta>, CallError> {
-        let (store, connection) = (self.store.clone(), caller.connection);
+        let store = self.store.clone();
+        let connection = caller.connection;
         // The connection may end during the build.
         let offer = Offer { connection, snapshot: Snapshot::empty(), burst_began: Instant::now() };
         self.open.lock().insert(caller.node, offer);

@@ -60,8 +60,9 @@ fn free_up(
         return Ok(0);
     }
     store.release_snapshot();
-    let (missing, store_bytes) = (missing_soon()?, store.vacatable_bytes()?);
-    // It is asked only now, because another leader may have sent the missing entries meanwhile.
+    let missing = missing_soon()?;
+    let store_bytes = store.vacatable_bytes()?;
+    // This question comes last, because another leader may have sent the missing entries meanwhile.
     match may_vacate_for() {
         Some(_) if missing > store_bytes => Ok(missing - store_bytes),
         // Leadership often moves among nearly full disks, and the next leader may still have the log. So the first offer is refused.

@@ -91,7 +91,8 @@ pub async fn send(
     let meta = snapshot.meta();
     transfer.resume(received.iter().fold(0, |sum, bytes| sum.saturating_add(*bytes)));
     let parts = (connection.clone(), snapshot.clone(), transfer.progress.clone());
-    let (limit, mut burst_began) = (limit.clone(), Instant::now());
+    let limit = limit.clone();
+    let mut burst_began = Instant::now();
     let calls = stream::iter(missing_chunks(meta, &received)).then(move |range| {
         let (connection, snapshot, progress) = parts.clone();
         let now = Instant::now();

@@ -16,7 +16,7 @@ const CLUSTERS_MAX: usize = 8;
 pub struct ForeignCaller {
     /// `None` if it has another cluster secret, so that it says nothing.
     pub cluster_id: Option<String>,
-    /// It has shown a certificate of this node's cluster secret, and its cluster is not the younger one.
+    /// The caller has shown a certificate of this node's cluster secret, and its cluster is not the younger one.
     pub is_proven: bool,
     /// At its first call, this node's cluster had no data or was just founded.
     pub came_first: bool,
@@ -44,13 +44,13 @@ impl ForeignCalls {
         }
     }
 
-    /// Those that have called lately, even if only once.
+    /// Returns the nodes that have called lately, even if only once.
     pub fn recent(&self, now: Instant) -> Vec<ForeignCaller> {
         let is_recent = |calls: &&Calls| now.saturating_duration_since(calls.last) < PAUSE_MAX;
         self.0.lock().iter().filter(is_recent).map(|calls| calls.caller.clone()).collect()
     }
 
-    /// Those that keep calling, as they were at their first call.
+    /// Returns the nodes that keep calling, as they were at their first call.
     pub fn lasting(&self, now: Instant) -> Vec<ForeignCaller> {
         let lasts = |calls: &&Calls| {
             calls.count >= CALLS_MIN

@@ -49,8 +49,9 @@ impl SplitBrainStatus {
             NodeMode::Native => "vaultdb backup save",
             NodeMode::Etcd => "etcdctl snapshot save",
         };
-        let (reset, peers, force) =
-            (self.mode.how_to_reset(), self.mode.how_to_name_peers(), self.mode.how_to_force());
+        let reset = self.mode.how_to_reset();
+        let peers = self.mode.how_to_name_peers();
+        let force = self.mode.how_to_force();
         format!(
             "To return the node to that cluster, save its keys with `{save}`, stop it, and {reset} and {peers}. \
              To keep the new cluster, stop the node and {force}"

@@ -45,7 +45,7 @@ pub enum Verdict {
 pub struct StandingWatch {
     context: Arc<Context>,
     data_dir: Option<PathBuf>,
-    /// It created its cluster by itself. The ids of releases before 0.7.0 do not tell that.
+    /// This node created its cluster by itself. The ids of releases before 0.7.0 do not tell that.
     is_founder: bool,
     /// When the process started, if the store was empty then.
     started_empty: Option<Instant>,
@@ -213,7 +213,8 @@ impl StandingWatch {
                 came_first: true,
             });
         }
-        let (is_lone_founder, is_empty) = (self.is_lone_founder(), is_empty(&self.context));
+        let is_lone_founder = self.is_lone_founder();
+        let is_empty = is_empty(&self.context);
         let own = Own { is_lone_founder, is_empty, came_first: came_first.as_deref() };
         match callers.iter().find(|caller| own.is_second_to(caller)) {
             Some(first) => Standing::Second(first.clone()),
@@ -242,7 +243,7 @@ impl StandingWatch {
 /// This node's cluster.
 #[derive(Debug, Clone, Copy)]
 struct Own<'a> {
-    /// It was founded empty, and this node is its only member.
+    /// The cluster was bootstrapped empty, and this node is its only member.
     is_lone_founder: bool,
     is_empty: bool,
     /// See [`OtherClusters::came_first`].

@@ -20,7 +20,8 @@ pub fn has_writes(context: &Context, log: &dyn LogStore<LogPayload>) -> bool {
     if has_unapplied_writes(context, log) {
         return true;
     }
-    let (store, settings) = (&context.store, context.store.settings());
+    let store = &context.store;
+    let settings = context.store.settings();
     let is_set = |setting| matches!(settings.get(setting), Some((_, Origin::Operator)));
     !is_empty(context)
         || !store.tokens().is_empty()

@@ -102,7 +102,8 @@ impl PeerConnection {
     /// The connection lives on `runtime`.
     pub fn open(runtime: &Handle, dialler: Arc<dyn Dial>, route: Route) -> PeerConnection {
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
-        let (to, faults) = (route.hello.to, route.faults.clone());
+        let to = route.hello.to;
+        let faults = route.faults.clone();
         let traffic = route.peers.traffic(to);
         let task = ConnectionTask { dialler, route, traffic, queue, delayed: None, out: Vec::new() };
         spawn_on(runtime, task.run());
@@ -267,7 +268,8 @@ impl ConnectionTask {
                     last_answer = Instant::now();
                 }
             }
-            let (faults, to) = (&*self.route.faults, self.route.hello.to);
+            let faults = &*self.route.faults;
+            let to = self.route.hello.to;
             let delayed = self.delayed.as_ref();
             let due = delayed.and_then(|call| call.due);
             tokio::select! {
@@ -298,7 +300,8 @@ impl ConnectionTask {
 
     /// Returns the time of the next check, or `None` if a caller has waited too long for any answer.
     fn check_silence(&self, waiting: &mut Waiting, last_answer: Instant) -> Option<Instant> {
-        let (now, silent_at) = (Instant::now(), last_answer + self.route.silence_max);
+        let now = Instant::now();
+        let silent_at = last_answer + self.route.silence_max;
         if now < silent_at {
             return Some(silent_at);
         }

@@ -245,7 +245,7 @@ pub enum Request {
     GetReport(String),
     /// Answered with `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
     CheckCertificates,
-    /// It replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those are refused, and stay only because the
+    /// This call replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those are refused, and stay only because the
     /// position of a variant is its code.
     ExchangeStatus(Box<PeerStatus>),
 }

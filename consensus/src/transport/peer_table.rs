@@ -57,7 +57,7 @@ pub struct PeerTable {
 #[derive(Debug, Default)]
 struct Peer {
     name: Option<String>,
-    /// It has been in an applied membership since the process started.
+    /// The peer has been in an applied membership since the process started.
     was_member: bool,
     /// When it last sent a request or a response.
     contact: Option<Instant>,
@@ -68,7 +68,7 @@ struct Peer {
     health: Option<(Instant, Health)>,
     site: Option<SiteClaim>,
     traffic: Option<Arc<PeerTraffic>>,
-    /// Its address in the membership.
+    /// The peer's address in the membership.
     member: Option<String>,
     claim: Option<Claim>,
     /// Of the last successful connection.
@@ -173,7 +173,9 @@ impl PeerTable {
     /// Notes the address that a member advertises, unless it is still reachable as a process with another one. Returns that address
     /// then: two processes with one id could vote twice.
     pub fn find_original(&self, id: NodeId, advertised: Option<&str>) -> Option<String> {
-        let (advertised, is_reachable, mut original) = (advertised?, self.is_reachable(id), None);
+        let advertised = advertised?;
+        let is_reachable = self.is_reachable(id);
+        let mut original = None;
         self.update(id, |known| match &known.process {
             Some(other) if other != advertised && is_reachable => original = Some(other.clone()),
             _ => known.process = Some(advertised.to_owned()),

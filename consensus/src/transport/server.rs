@@ -112,7 +112,7 @@ pub async fn accept<F: Future<Output = io::Result<()>> + Send + 'static>(
                         Ok(()) => {}
                     }
                 });
-                // It may have said hello already: then a crowd behind it cannot displace it.
+                // The caller may have said hello already: then a crowd behind it cannot displace it.
                 tokio::task::yield_now().await;
             }
             Err(e) => {
@@ -195,7 +195,8 @@ async fn serve_connection<S: PeerService>(
     reader.decoder_mut().identify(if is_member { Group::Member(hello.from) } else { Group::Stranger });
     let (answers, queue) = mpsc::channel(REQUESTS_MAX);
     let caller = Caller { node: hello.from, connection: number };
-    let (faults, traffic) = (connections.faults.clone(), connections.peers.traffic(caller.node));
+    let faults = connections.faults.clone();
+    let traffic = connections.peers.traffic(caller.node);
     let session =
         Session { service, connections, caller, answers, permits: Arc::new(Semaphore::new(REQUESTS_MAX)) };
     tokio::select! {
@@ -324,7 +325,9 @@ impl<S: PeerService> Session<S> {
 
     fn write_chunks(&self) -> mpsc::Sender<Chunk> {
         let (sender, mut chunks) = mpsc::channel::<Chunk>(SNAPSHOT_CHUNKS_MAX);
-        let (service, answers, caller) = (self.service.clone(), self.answers.clone(), self.caller);
+        let service = self.service.clone();
+        let answers = self.answers.clone();
+        let caller = self.caller;
         let faults = self.connections.faults.clone();
         tokio::spawn(async move {
             while let Some((id, chunk, permit)) = chunks.recv().await {
@@ -344,7 +347,8 @@ impl<S: PeerService> Session<S> {
         permit: OwnedSemaphorePermit,
         response: impl Future<Output = Response> + Send + 'static,
     ) {
-        let (answers, to) = (self.answers.clone(), self.caller.node);
+        let answers = self.answers.clone();
+        let to = self.caller.node;
         let faults = self.connections.faults.clone();
         tokio::spawn(async move {
             let response = response.await;

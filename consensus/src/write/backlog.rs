@@ -43,7 +43,8 @@ impl Backlog {
         applied: watch::Receiver<u64>,
         log_queue_bytes: usize,
     ) -> Self {
-        let (waiting, turn) = (Semaphore::new(log_queue_bytes), Mutex::default());
+        let waiting = Semaphore::new(log_queue_bytes);
+        let turn = Mutex::default();
         Self { log, progress, applied, log_queue_bytes, waiting, turn }
     }
 

@@ -23,10 +23,10 @@ pub fn is_data_directory(dir: &Path) -> bool {
 
 #[derive(Debug)]
 pub struct DataDirectory {
-    /// It is not among the members if it was removed.
+    /// The ID is not among the members if it was removed.
     pub member_id: u64,
     pub cluster_id: u64,
-    /// It includes the revocations of leases that are only in the log.
+    /// The database includes the revocations of leases that are only in the log.
     pub database: Database,
     /// The revision of the database without those revocations.
     pub stored_revision: Revision,

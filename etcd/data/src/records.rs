@@ -102,7 +102,8 @@ fn next_block(
     leases: &[StoredLease],
     ended: &[StoredLease],
 ) -> Result<Vec<Record>> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     while let Some((key, stored)) = changes.next_if(|_| bytes < PIECE_BYTES).transpose()? {
         let is_replaced = matches!(changes.peek(), Some(Ok((next, _))) if *next == key);
         if is_replaced || stored.is_empty() {

@@ -253,7 +253,8 @@ fn read_record(source: &mut impl BufRead, checksum: &mut u32) -> Result<Option<R
         return Ok(None);
     }
     let frame = read_bytes(source, 8).map_err(cut_off)?;
-    let (bytes, padding) = ((&frame[..]).get_uint_le(7), usize::from(frame[7] & 7));
+    let bytes = (&frame[..]).get_uint_le(7);
+    let padding = usize::from(frame[7] & 7);
     match bytes {
         0 => return Ok(None),
         1..=RECORD_BYTES_MAX => {}

@@ -78,7 +78,9 @@ async fn keys(call: &Call, id: LeaseId) -> Result<Vec<Key>, Error> {
     if !call.client.outbox.has_room() {
         return Err(Error::TOO_MANY_REQUESTS);
     }
-    let (mut keys, mut bytes, mut after) = (Vec::new(), 0, None);
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut after = None;
     while bytes <= LIST_BYTES_MAX {
         let page = leases::keys(&call.worker.node, id, after, PAGE_ITEMS_MAX, call.deadline).await?;
         let Some(last) = page.last() else { return Ok(keys) };
@@ -93,7 +95,8 @@ async fn keys(call: &Call, id: LeaseId) -> Result<Vec<Key>, Error> {
 
 pub(crate) async fn list(_: LeaseLeasesRequest, call: &Call) -> Result<AnswerBody, Error> {
     let revision = call.worker.node.read_barrier(Consistency::Linearizable.into(), call.deadline).await?;
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     while let page @ [.., last] = &leases::page(&call.worker.node, after, PAGE_ITEMS_MAX)[..] {
         all.extend(page.iter().map(Lease::stamp));
         after = Some(last.terms.id);

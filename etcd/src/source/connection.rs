@@ -62,7 +62,7 @@ impl Connection {
         answer.map_err(|status| errors::of_status(&status))
     }
 
-    /// It is not repeated: it fails if the token has ended since the last call.
+    /// This call is not repeated: it fails if the token has ended since the last call.
     pub(super) async fn open_stream(
         &self,
         method: Method,

@@ -48,7 +48,8 @@ pub struct EtcdConnector;
 
 impl Connector for EtcdConnector {
     fn connect(&self, url: &str, credentials: &Credentials) -> SourceFuture<Arc<dyn SourceClient>> {
-        let (url, credentials) = (url.to_owned(), credentials.clone());
+        let url = url.to_owned();
+        let credentials = credentials.clone();
         async move {
             let connection = Arc::new(Connection::open(&url, &credentials).await?);
             let is_vaultdb = head::read(connection.clone(), ALL_KEYS).await?.is_vaultdb;
@@ -118,7 +119,9 @@ async fn leases(connection: Arc<Connection>) -> Result<Vec<LeaseId>, SourceError
     // etcd lists what the member has applied. After a linearizable read, that includes all acknowledged grants.
     head::read(connection.clone(), ALL_KEYS).await?;
     let (_, mut messages) = connection.call(Method::LeaseLeases, &LeaseLeasesRequest {}).await?;
-    let (mut answer, mut ids, mut is_complete) = (LeaseLeasesResponse::default(), Vec::new(), false);
+    let mut answer = LeaseLeasesResponse::default();
+    let mut ids = Vec::new();
+    let mut is_complete = false;
     while !is_complete {
         is_complete = messages.read_part(&mut answer).await?;
         ids.extend(answer.leases.drain(..).filter_map(|lease| LeaseId::new(lease.id)));

@@ -63,7 +63,7 @@ impl Users {
         Self { session_key, ..self }
     }
 
-    /// It exists from the first sign-in until authentication is disabled.
+    /// The key exists from the first sign-in until authentication is disabled.
     pub fn session_key(&self) -> Option<&SessionKey> {
         self.session_key.as_ref()
     }
@@ -138,7 +138,8 @@ impl Users {
     fn add_user(&mut self, name: &str, password: &Option<PasswordHash>) -> Changed {
         require(!self.users.contains_key(name), UserOutcome::UserExists)?;
         require(self.users.len() < USERS_MAX, UserOutcome::TooManyUsers)?;
-        let (password, narrowed_at) = (password.clone(), self.revision + 1);
+        let password = password.clone();
+        let narrowed_at = self.revision + 1;
         let user = User { name: name.into(), password, roles: BTreeSet::new(), narrowed_at };
         self.users.insert(name.into(), user.into());
         Ok(true)

@@ -103,7 +103,8 @@ fn verify_file(file: &Path) -> Result<Verified, Failure> {
 
 fn save_to_file(file: &Path, nodes: &Nodes) -> Result<Verified, Failure> {
     save_as(file, |partial, out| {
-        let (mut out, failed) = (BufWriter::new(out), failed_at(partial));
+        let mut out = BufWriter::new(out);
+        let failed = failed_at(partial);
         block_on(nodes.download(async |piece| out.write_all(piece).map_err(failed)))?;
         out.flush().map_err(failed)?;
         verify_file(partial)
@@ -126,7 +127,7 @@ pub(super) fn save_as<T>(
         renamed.map(|()| written).map_err(failed_at(file))
     });
     if saved.is_err() {
-        // It may not exist.
+        // The partial file may not exist.
         let _ = fs::remove_file(&partial);
     }
     saved

@@ -91,8 +91,8 @@ fn describe(found: &Inspection, last_log: Option<Option<LogId>>, secret: Option<
         id.map_or("intact, empty".into(), |_| format!("intact, up to entry {}", show_entry(id)))
     };
     let identity = identity.as_ref().map(|identity| {
-        let (id, cluster) =
-            (identity.node_id.unwrap_or_default(), identity.cluster_id.as_deref().unwrap_or_default());
+        let id = identity.node_id.unwrap_or_default();
+        let cluster = identity.cluster_id.as_deref().unwrap_or_default();
         format!("intact, {} (id {id}) of cluster {cluster}", identity.name)
     });
     let snapshot = snapshot

@@ -163,7 +163,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Its data is deleted next, so it needs no clean stop.
+        // The node's data is deleted next, so it needs no clean stop.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }
@@ -188,7 +188,8 @@ fn are_ready(nodes: &mut [Node], started: Instant) -> io::Result<bool> {
 fn first_steps(nodes: &[Node], dir: &Path) -> String {
     let row = |node: &Node| format!("  {}  localhost:{}  pid {}\n", node.name, node.port, node.process.id());
     let table: String = nodes.iter().map(row).collect();
-    let (first, last) = (nodes[0].port, nodes[nodes.len() - 1].port);
+    let first = nodes[0].port;
+    let last = nodes[nodes.len() - 1].port;
     let etcd = nodes[0].etcd_port;
     format!(
         "VaultDB is running. Ctrl-C stops it and deletes its data.\n\n\

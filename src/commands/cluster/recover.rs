@@ -63,7 +63,8 @@ impl RecoverArgs {
         config.data_dir = of_etcd_mode.unwrap_or(config.data_dir);
         let shares = Memory::of(&config)?.shares;
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
-        let (store, log) = (store_options(&shares), log_options(&config, &shares));
+        let store = store_options(&shares);
+        let log = log_options(&config, &shares);
         // Opening the data of release 0.1.0 migrates them, and then nothing tells their age.
         if Mode::of(&config, store.clone(), log.clone()) == Ok(Mode::Legacy) {
             record_age(&config, true).map_err(Failure::other)?;

@@ -166,8 +166,10 @@ impl CopyArgs {
     }
 
     async fn preview(&self, cluster: &Cluster, verb: &str) -> Result<(), Failure> {
-        let (source, output) = (self.source.as_bytes(), self.cluster.output);
-        let (mut keys, mut leased) = (0, 0);
+        let source = self.source.as_bytes();
+        let output = self.cluster.output;
+        let mut keys = 0;
+        let mut leased = 0;
         let mut show = |key: &[u8], is_leased: bool| {
             *(if is_leased { &mut leased } else { &mut keys }) += 1;
             let new_name = [self.target.as_bytes(), &key[source.len()..]].concat();

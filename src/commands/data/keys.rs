@@ -105,8 +105,9 @@ pub fn key_parser() -> impl TypedValueParser<Value = Key> {
 
 impl GetArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let (cluster, key, output) =
-            (cluster.at(self.from.revision), self.key.into_vec(), self.cluster.output);
+        let cluster = cluster.at(self.from.revision);
+        let key = self.key.into_vec();
+        let output = self.cluster.output;
         if self.prefix {
             if let Some(saved) = self.from.read(&KeyBounds::prefix(&key)).await? {
                 return print_listing(&key, saved.revision, Paged(saved.items()?), output).await;
@@ -164,7 +165,8 @@ impl PutArgs {
 fn explain_file_name(key: &Key, value: &OsStr) {
     let name = value.as_bytes().strip_prefix(b"@");
     if let Some(name) = name.filter(|name| Path::new(OsStr::from_bytes(name)).is_file()) {
-        let (key, name) = (shell_word(key.as_bytes()), shell_word(name));
+        let key = shell_word(key.as_bytes());
+        let name = shell_word(name);
         remark(&format!("the value is the text @{name}; to store the file, run: vaultdb put {key} < {name}"));
     }
 }

@@ -32,7 +32,8 @@ pub struct ListingArgs {
 
 impl ListingArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let (cluster, prefix) = (cluster.at(self.from.revision), self.prefix.or_all()?);
+        let cluster = cluster.at(self.from.revision);
+        let prefix = self.prefix.or_all()?;
         if let Some(saved) = self.from.read(&KeyBounds::prefix(prefix)).await? {
             let separator = if self.folders { self.separator.as_bytes() } else { b"" };
             let names = Paged(names(saved.items()?, prefix.len(), separator));
@@ -97,7 +98,8 @@ pub async fn print_items(
     if output == Output::Json {
         print("{\"items\":[")?;
     }
-    let (mut separator, mut has_items) = ("", false);
+    let mut separator = "";
+    let mut has_items = false;
     while let Some(items) = listing.next_page().await? {
         has_items |= !items.is_empty();
         let parts = items.iter().map(|item| match output {

@@ -52,7 +52,8 @@ pub fn content_of_etcd(
 /// # Errors
 /// If the directory is in doubt.
 pub fn own_content(layout: &Layout) -> Result<Option<Content>, Failure> {
-    let (dir, own_dir) = (&layout.dir, layout.own_dir());
+    let dir = &layout.dir;
+    let own_dir = layout.own_dir();
     if was_started(dir) {
         return Err(refusal(
             layout,
@@ -104,7 +105,8 @@ pub fn lock_out_etcd(layout: &Layout) -> Result<Option<Database>, Failure> {
 /// # Errors
 /// If the record cannot be written.
 pub fn record_origin(layout: &Layout) -> Result<(), Failure> {
-    let (_lock, found) = (DataDirLock::pin(&mut layout.own_dir())?, fingerprint(layout)?);
+    let _lock = DataDirLock::pin(&mut layout.own_dir())?;
+    let found = fingerprint(layout)?;
     if !is_origin(&layout.home(), &found) {
         renew_instance(&layout.own_dir())?;
         write_atomic(&layout.home(), ORIGIN_FILE, found.as_bytes())

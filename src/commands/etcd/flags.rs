@@ -20,7 +20,7 @@ pub const OBEYED: &str = "name data-dir config-file listen-client-urls listen-cl
 /// The node cannot obey these, but their values decide whether it may take over.
 const EXAMINED: &str = "cors enable-v2? enable-v2v3";
 
-/// They tune what a node does not have, or ask for what it does anyway.
+/// These flags tune what a node does not have, or ask for what it does anyway.
 const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-entries max-snapshots max-wals \
     initial-election-tick-advance? strict-reconfig-check? pre-vote? initial-corrupt-check? \
     corrupt-check-time compact-hash-check-enabled? compact-hash-check-time compaction-batch-limit \

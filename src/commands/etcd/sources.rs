@@ -80,7 +80,8 @@ fn from_arguments(args: &[OsString]) -> Result<Vec<Given>, Failure> {
     let text = |arg: &OsString| {
         arg.to_str().map(str::to_owned).ok_or_else(|| Failure::usage("an argument is not UTF-8"))
     };
-    let (mut args, mut given) = (args.iter().map(text), Vec::new());
+    let mut args = args.iter().map(text);
+    let mut given = Vec::new();
     while let Some(arg) = args.next().transpose()? {
         let Some(word) = arg.strip_prefix("--").or(arg.strip_prefix('-')) else {
             return Err(unexpected(&arg));
@@ -115,7 +116,7 @@ fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failu
     let root = from_yaml(&text, 0).map_err(|error| failed(&error))?.into_iter().next();
     let entries = match root.map(|root| root.content) {
         Some(Content::Map(entries)) => entries,
-        // It has only comments.
+        // The file has only comments.
         None | Some(Content::Null) => Vec::new(),
         Some(_) => return Err(failed(&"it is not a YAML mapping of flags to values")),
     };
@@ -132,7 +133,7 @@ fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failu
         let (section, entries) = match node.content {
             Content::Map(inner) if key.ends_with("-transport-security") => (key, inner),
             Content::Null if key.ends_with("-transport-security") => continue,
-            // Its other keys only say how to reach the service.
+            // The other keys of this section only say how to reach the service.
             Content::Map(inner) if key == "discovery-config" => {
                 let token = inner.into_iter().filter(|(key, _)| key == "token");
                 (String::new(), token.map(|(_, node)| ("discovery-token".to_owned(), node)).collect())

@@ -74,7 +74,8 @@ impl<'a> Bursts<'a> {
             events => events.map_err(|error| watch_ended(&self.watch, &error))?,
         };
         self.wait_for_turn().await;
-        let (mut burst, end) = (Burst::default(), Instant::now() + BURST_TIME_MAX);
+        let mut burst = Burst::default();
+        let end = Instant::now() + BURST_TIME_MAX;
         loop {
             burst.input.extend(events.iter().map(|event| to_json(event) + "\n"));
             burst.last = events.pop();

@@ -95,7 +95,8 @@ impl LockArgs {
     }
 
     async fn acquire(&self, cluster: &Cluster, holder: &str) -> Result<Lock, Failure> {
-        let (name, started) = (self.name.as_bytes(), Instant::now());
+        let name = self.name.as_bytes();
+        let started = Instant::now();
         let remaining = || self.wait.unwrap_or(Duration::MAX).saturating_sub(started.elapsed());
         loop {
             if let Some(lock) = cluster.lock(name, holder, Expiry::Ttl(self.ttl), remaining()).await? {
@@ -163,7 +164,8 @@ impl Holder<'_> {
     }
 
     async fn renew(&self) -> Result<(), String> {
-        let (deadline, mut cause) = (self.time(TERMINATE_AT), "no response".to_owned());
+        let deadline = self.time(TERMINATE_AT);
+        let mut cause = "no response".to_owned();
         while Instant::now() < deadline {
             let sent = Instant::now();
             match timeout_at(deadline, self.cluster.keep_alive(self.lock.lease)).await {

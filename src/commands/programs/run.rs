@@ -75,7 +75,8 @@ impl RunArgs {
     }
 
     async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
-        let (retry_policy, splay) = (self.cluster.retry_policy(), self.splay.unwrap_or_default());
+        let retry_policy = self.cluster.retry_policy();
+        let splay = self.splay.unwrap_or_default();
         // The watch begins before the read, so no change falls between them.
         let mut bursts =
             Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), retry_policy, splay)
@@ -166,7 +167,9 @@ async fn read(
 }
 
 async fn list(cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {
-    let (mut listing, mut items, mut bytes) = (cluster.list(prefix).await?, Vec::new(), 0);
+    let mut listing = cluster.list(prefix).await?;
+    let mut items = Vec::new();
+    let mut bytes = 0;
     while let Some(page) = listing.next_page().await? {
         for Item { key, value, .. } in &page {
             bytes += VARIABLE_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.len());

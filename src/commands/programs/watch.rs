@@ -71,7 +71,8 @@ impl WatchArgs {
         };
         let revisions = self.count.unwrap_or(u64::MAX);
         if self.runs_command() {
-            let (retry_policy, splay) = (self.cluster.retry_policy(), self.splay.unwrap_or_default());
+            let retry_policy = self.cluster.retry_policy();
+            let splay = self.splay.unwrap_or_default();
             let bursts = Bursts::begin(cluster, keys, options, retry_policy, splay).await?;
             return run_on_changes(bursts, &self.command, self.initial, revisions).await;
         }
@@ -123,7 +124,8 @@ async fn run_on_changes(
     runs_at_start: bool,
     mut revisions: u64,
 ) -> Result<(), Failure> {
-    let (mut supervisor, mut code) = (Supervisor::new(Some(GRACE_DEFAULT))?.ending_at_hangup(), 0);
+    let mut supervisor = Supervisor::new(Some(GRACE_DEFAULT))?.ending_at_hangup();
+    let mut code = 0;
     if runs_at_start {
         code = run(&mut supervisor, words, Burst::default(), bursts.watch.revision()).await?;
     }
@@ -146,7 +148,7 @@ async fn run(
     let (mut command, input) =
         prepare(words, burst, revision).map_err(|error| not_started(&words[0], &error))?;
     let mut program = supervisor.start_run(&mut command, Some(input))?;
-    // It holds the input open, and so would keep the thread that writes it waiting.
+    // The command holds the input open, and so would keep the thread that writes it waiting.
     drop(command);
     let code = program.wait().await;
     // The command may have started a server.

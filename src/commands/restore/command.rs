@@ -79,7 +79,8 @@ pub struct StateArgs {
 impl RestoreArgs {
     /// Prints what was restored.
     pub fn run(self, env: Vec<(OsString, OsString)>) -> Result<(), Failure> {
-        let (state, bump_revision) = (self.state.check(unix_ms())?, self.cluster.bump_revision);
+        let state = self.state.check(unix_ms())?;
+        let bump_revision = self.cluster.bump_revision;
         let mut config = self.cluster.config(env)?;
         let shares = Memory::of(&config)?.shares;
         let given = config.data_dir.display().to_string();
@@ -162,7 +163,8 @@ impl WantedState {
             Place::File(file) => from_file(&plan, &file, choice),
             Place::Archive(location) => block_on(async {
                 let access = archive_access(false, config.backup_machine_credentials);
-                let (archive, listing) = (Archive::open(&location, access)?, progress::of_time("listing"));
+                let archive = Archive::open(&location, access)?;
+                let listing = progress::of_time("listing");
                 let mut source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
                 drop(listing);
                 let read = async |source: &mut Source| from_archive(&plan, &location, source, choice).await;
@@ -225,8 +227,10 @@ fn from_file(
     let saved = if let [_, Piece::Credentials(saved)] = &beginning[..] { Some(saved) } else { None };
     let chosen = choice.open(saved).map_err(failed_at(name))?;
     let (steps, written) = start_writer(plan, None, chosen.tokens.clone());
-    let (sent, written) = (send_file(beginning.into_iter().map(Ok).chain(pieces), steps), written());
-    let (summary, restored) = (sent?, written?);
+    let sent = send_file(beginning.into_iter().map(Ok).chain(pieces), steps);
+    let written = written();
+    let summary = sent?;
+    let restored = written?;
     let content = describe(&restored.header, &summary.expect("the writer has got the end"));
     Ok(RestoreReport::new(restored, name.display(), content, chosen))
 }
@@ -237,11 +241,13 @@ fn from_etcd(
     database: &Database,
     choice: CredentialChoice<'_>,
 ) -> Result<RestoreReport, Failure> {
-    let (_progress, failed) = (progress::of_time("restoring"), failed_at(name));
+    let _progress = progress::of_time("restoring");
+    let failed = failed_at(name);
     let chosen = choice.open_etcd(database).map_err(failed)?;
     let pieces = etcd_pieces(database, plan).map_err(failed)?;
     let (steps, written) = start_writer(plan, None, chosen.tokens.clone());
-    let (sent, written) = (send_file(pieces.map(|piece| piece.map_err(failed)), steps), written());
+    let sent = send_file(pieces.map(|piece| piece.map_err(failed)), steps);
+    let written = written();
     let (_, restored) = (sent?, written?);
     let content = vec![format!("revision: {}", database.revision), format!("keys: {}", restored.keys)];
     Ok(RestoreReport::new(restored, name.display(), content, chosen))
@@ -272,9 +278,10 @@ async fn from_archive(
     source: &mut Source,
     choice: CredentialChoice<'_>,
 ) -> Result<Result<RestoreReport, OfflineError>, RestoreError> {
-    let (objects, end) = (source.plan().await?, source.end());
+    let objects = source.plan().await?;
+    let end = source.end();
     let saved = match source.credentials(&objects, choice.args.newest_credentials).await {
-        // They would only have told whether the secret is the same.
+        // The saved credentials would only have told whether the secret is the same.
         Err(_) if choice.args.without_credentials => None,
         saved => saved?,
     };
@@ -285,12 +292,15 @@ async fn from_archive(
         Some(OldState { revision: end.revision, time_ms: end.time_ms }),
         chosen.tokens.clone(),
     );
-    let (sent, written) = (source.send(&objects, steps, |bytes| progress.inc(bytes)).await, written());
+    let sent = source.send(&objects, steps, |bytes| progress.inc(bytes)).await;
+    let written = written();
     let moment = sent?;
     Ok(written.map(|restored| {
         let (moment, Restored { keys, header, .. }) =
             (moment.expect("the writer has got the end"), &restored);
-        let (revision, time, cluster_id) = (moment.revision, moment.local_time(), &header.cluster_id);
+        let revision = moment.revision;
+        let time = moment.local_time();
+        let cluster_id = &header.cluster_id;
         let content = vec![
             format!("revision: {revision}"),
             format!("time: {time}"),

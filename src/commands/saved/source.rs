@@ -192,7 +192,8 @@ async fn replay(
 }
 
 fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
-    let (scratch_dir, mut reading) = (std::env::temp_dir(), Reading::new(bounds)?);
+    let scratch_dir = std::env::temp_dir();
+    let mut reading = Reading::new(bounds)?;
     match Input::open(file, &scratch_dir)? {
         (name, Input::Backup(input)) => {
             read_backup(name, input, "reading").try_for_each(|piece| reading.take_piece(piece?))?;
@@ -204,7 +205,8 @@ fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
                     name.display()
                 ));
             }
-            let (_progress, failed) = (progress::of_time("reading"), failed_at(name));
+            let _progress = progress::of_time("reading");
+            let failed = failed_at(name);
             reading.revision = database.revision;
             let mut pieces = database.pieces_within(bounds, &scratch_dir).map_err(failed)?;
             pieces.try_for_each(|piece| reading.take_piece(piece.map_err(failed)?))?;

@@ -26,7 +26,7 @@ pub(crate) type EncodedWrite = (Vec<u8>, Option<Vec<u8>>);
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
     pub(crate) data: ChangedKeys,
-    /// Those of each batch that has any.
+    /// The events of each batch that has any.
     pub(crate) events: Vec<Arc<[Event]>>,
     pub(crate) values: Values,
     pub(crate) leases: LeaseChanges,
@@ -102,7 +102,8 @@ pub(crate) fn idempotency_writes<'c>(
     before: &'c Metadata,
     changes: &'c Changes<'_>,
 ) -> impl Iterator<Item = EncodedWrite> + 'c {
-    let (before, changes) = (&before.idempotency, &changes.idempotency);
+    let before = &before.idempotency;
+    let changes = &changes.idempotency;
     let key = |index| key_layout::numbered_key(key_layout::IDEMPOTENCY_RECORD, index).to_vec();
     let inserted = changes
         .inserted(before)

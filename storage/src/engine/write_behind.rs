@@ -395,7 +395,7 @@ impl Engine for WriteBehindEngine {
         }
         if may_wait {
             if changes.bulk.is_some() {
-                // Its own flush then has little to do, while scans wait for it.
+                // The flush of the bulk write then has little to do, while scans wait for it.
                 self.flush()?;
             }
             self.shared.write_buffered(Some((before, changes)))?;

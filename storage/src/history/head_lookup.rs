@@ -58,7 +58,8 @@ fn load(
     point: ReadPoint,
     count: impl FnOnce() -> Result<u64, ReadFailure>,
 ) -> Result<Head, ReadFailure> {
-    let (mut head, mut has_all_keys) = (Head::empty(point), true);
+    let mut head = Head::empty(point);
+    let mut has_all_keys = true;
     reader.scan_records(&KeySet::Range(bounds.clone()), point, false, &mut |key, header, value| {
         has_all_keys = head.insert(key, header, value)?;
         Ok(has_all_keys)
@@ -89,7 +90,8 @@ fn steps_between(
     from: ReadPoint,
     to: ReadPoint,
 ) -> Result<Vec<Step>, ReadFailure> {
-    let (start, end) = (Position::after(from), Position::after(to));
+    let start = Position::after(from);
+    let end = Position::after(to);
     let mut steps = Vec::new();
     if start <= end {
         for Event { key, record, .. } in events_between(reader, bounds, start, end)? {
@@ -113,7 +115,8 @@ fn events_between(
     start: Position,
     end: Position,
 ) -> Result<Vec<Event>, ReadFailure> {
-    let (mut events, mut left) = (Vec::new(), EVENTS_MAX);
+    let mut events = Vec::new();
+    let mut left = EVENTS_MAX;
     reader.engine()?.scan_events(start, reader.may_wait, &mut |event| {
         if event.position() >= end {
             return Ok(false);

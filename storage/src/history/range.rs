@@ -126,7 +126,9 @@ fn count_back(
     revision: Revision,
     point: ReadPoint,
 ) -> Result<Option<u64>, ReadFailure> {
-    let (mut created, mut deleted, mut others_left) = (0, 0, keys + CHEAP_EVENTS);
+    let mut created = 0;
+    let mut deleted = 0;
+    let mut others_left = keys + CHEAP_EVENTS;
     if revision > point.revision {
         reader.engine()?.scan_events(Position::after(point), true, &mut |event| {
             reader.advance()?;

@@ -207,7 +207,8 @@ impl EventLookup<'_> {
             Interest::Event => None,
             Interest::EventAndBefore => self.load_previous(event)?,
         };
-        let (key, after) = (event.key.clone(), self.reader.load(event.record.clone())?);
+        let key = event.key.clone();
+        let after = self.reader.load(event.record.clone())?;
         Ok(Some(KeyEvent { key, revision: event.position().revision, time_ms: event.time_ms, before, after }))
     }
 
@@ -230,7 +231,9 @@ impl EventLookup<'_> {
     /// Follows the key's changes back. A key that changes all the time has millions, but then its first one after `end` is near.
     /// So a scan from `end` takes turns with the walk, and whichever is shorter decides the cost.
     fn record_before(&mut self, change: Position, end: Position) -> Result<Option<Record>, ReadFailure> {
-        let (mut event, mut unscanned, mut steps) = (self.event(change)?, end, QUICK_STEPS_MAX);
+        let mut event = self.event(change)?;
+        let mut unscanned = end;
+        let mut steps = QUICK_STEPS_MAX;
         loop {
             for _ in 0..steps {
                 event = match &event.previous {

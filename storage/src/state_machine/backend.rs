@@ -60,7 +60,8 @@ impl Backend {
             (Backend::Disk { snapshots, .. }, EngineHandle::Disk(engine)) => snapshots.build(engine),
             (Backend::Memory { .. }, EngineHandle::Memory(engine)) => {
                 let (applied, dump) = engine.dump();
-                let (bytes, crc32) = (dump.len() as u64, crc32fast::hash(&dump));
+                let bytes = dump.len() as u64;
+                let crc32 = crc32fast::hash(&dump);
                 let file = SnapshotFile { name: MEMORY_FILE.into(), bytes, crc32 };
                 let meta = SnapshotMeta { id: directory::new_id(&applied), applied, files: vec![file] };
                 let snapshot = Snapshot::new(meta, Source::Memory(dump));

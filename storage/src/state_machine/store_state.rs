@@ -129,7 +129,7 @@ impl StoreState {
             return self.pass_over(entries, *awaited_index).map(Some);
         }
         assert_eq!(stored.span.current, metadata.applied.revision, "the last write was not published");
-        // It changes nothing, but a large transaction writes files.
+        // The evaluation changes nothing, but a large transaction writes files.
         let evaluated = retry_while_full(&self.disk, || {
             let overlay = WriteOverlay::new(&stored, Some(&headers));
             let keys = KeyWrites::new(overlay, &leases, &metadata, self.thresholds, entries.len());
@@ -355,13 +355,14 @@ impl StoreState {
 }
 
 fn credentials_of(Metadata { tokens, applied, history, .. }: &Metadata) -> CredentialsAt {
-    let (time_ms, log_index) =
-        (history.unwrap_or_default().time_ms, applied.log_id.unwrap_or_default().index);
+    let time_ms = history.unwrap_or_default().time_ms;
+    let log_index = applied.log_id.unwrap_or_default().index;
     CredentialsAt { tokens: tokens.clone(), revision: applied.revision, time_ms, log_index }
 }
 
 fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Option<Versioned>, ReadFailure> {
-    let (engine, mut missing) = (engine.get()?, None);
+    let engine = engine.get()?;
+    let mut missing = None;
     // Repeats only if the key is replaced, and that is compacted and cleaned, between its two reads.
     while let Some(Record { header, value }) =
         engine.record(key, may_wait)?.filter(|found| found.header.exists())

@@ -150,7 +150,8 @@ impl<P: Payload> DiskLog<P> {
             options,
         });
         let writer = SegmentAllocator::start(disk.clone(), completions).and_then(|allocator| {
-            let (sector, batch) = (log.next_sector, log.next_batch);
+            let sector = log.next_sector;
+            let batch = log.next_batch;
             let writer = Writer::new(shared.clone(), allocator, mark, log.active, sector, batch, log_state);
             vaultdb_kv::vital_thread::spawn("log-writer", move || writer.run())
         });

@@ -182,8 +182,9 @@ pub(crate) fn parse(record: &[u8]) -> Result<Record<'_>, String> {
                 return Err(format!("format {format}, expected {FORMAT}"));
             }
             let vote = take_vote(body)?;
-            let (purged, last, committed) =
-                (take_optional(body)?, take_optional(body)?, take_optional(body)?);
+            let purged = take_optional(body)?;
+            let last = take_optional(body)?;
+            let committed = take_optional(body)?;
             Record::State(LogState { vote, purged, last, committed })
         }
         KIND_ENTRY => Record::Entry(take_id(body)?, std::mem::take(body)),
@@ -230,7 +231,8 @@ fn take_optional(body: &mut &[u8]) -> Result<Option<LogId>, String> {
 
 fn take_vote(body: &mut &[u8]) -> Result<Option<Vote>, String> {
     let present = take_flag(body)?;
-    let (term, node_id) = (u64::from_le_bytes(take(body)?), u64::from_le_bytes(take(body)?));
+    let term = u64::from_le_bytes(take(body)?);
+    let node_id = u64::from_le_bytes(take(body)?);
     let committed = take_flag(body)?;
     Ok(present.then_some(Vote { term, node_id, committed }))
 }

@@ -85,7 +85,8 @@ pub(crate) fn parse(sector: &[u8; SECTOR_BYTES], segment: u64, at: u64) -> Secto
     let mut batch = [0; 8];
     batch.copy_from_slice(&sector[..LENGTH_AT]);
     let flags = u16::from_le_bytes([sector[LENGTH_AT], sector[LENGTH_AT + 1]]);
-    let (first, last) = (flags & FIRST != 0, flags & LAST != 0);
+    let first = flags & FIRST != 0;
+    let last = flags & LAST != 0;
     let length = usize::from(flags & !(FIRST | LAST));
     // Only the last sector of a batch may be partly filled, and none is empty.
     if length == 0 || length > PAYLOAD_BYTES || (!last && length < PAYLOAD_BYTES) {

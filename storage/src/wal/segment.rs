@@ -87,7 +87,8 @@ pub(super) fn create(disk: &dyn Disk, new: NewSegment, stop: &AtomicBool) -> io:
 
 /// Writes zeros from the byte `from` to the end of the last of `sectors`, durably. The file must have no data after that.
 pub(super) fn fill(file: &dyn DiskFile, from: u64, sectors: u64, stop: &AtomicBool) -> io::Result<()> {
-    let (mut at, end) = (from, sectors * SECTOR_BYTES as u64);
+    let mut at = from;
+    let end = sectors * SECTOR_BYTES as u64;
     while at < end {
         if stop.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());

@@ -132,7 +132,8 @@ impl<P: Payload> Writer<P> {
     fn write_operations(&mut self, operations: &mut VecDeque<QueuedOperation<P>>) -> io::Result<()> {
         self.shared.completions.check()?;
         let (Some(first), Some(last)) = (operations.front(), operations.back()) else { return Ok(()) };
-        let (begin, end) = (first.number, last.number + 1);
+        let begin = first.number;
+        let end = last.number + 1;
         let bytes = operations.iter().map(|queued| queued.bytes).sum();
         for queued in operations.iter_mut() {
             // If this takes several batches, only earlier operations are durable after all but the last.
@@ -268,7 +269,8 @@ impl<P: Payload> Writer<P> {
 
     fn next_segment(&self) -> NewSegment {
         let (first_sector, first_batch) = self.first_written;
-        let (batches, used_sectors) = (self.next_batch - first_batch, self.next_sector - first_sector);
+        let batches = self.next_batch - first_batch;
+        let used_sectors = self.next_sector - first_sector;
         NewSegment::after(&self.active, self.shared.options.segment_sectors(), batches, used_sectors)
     }
 
@@ -313,7 +315,7 @@ impl<P: Payload> Writer<P> {
         self.allocator.remove(purged);
         self.records.clear();
         if self.records.capacity() > 2 * BATCH_BYTES_MAX {
-            // It held a single large entry, which is rare.
+            // The buffer held a single large entry, which is rare.
             self.records = Vec::new();
         }
     }

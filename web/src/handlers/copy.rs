@@ -21,7 +21,8 @@ use crate::worker::{Call, Worker};
 
 pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
-    let (params, query) = (call.params()?, call.http.uri().query());
+    let params = call.params()?;
+    let query = call.http.uri().query();
     let deadline = call.deadline(worker, &params);
     let (kind, [source, target]) = parse_places(query)?;
     note_names(call.http, vec![name_of_keys(&source), name_of_keys(&target)]);
@@ -57,7 +58,8 @@ pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         refuse_ambiguous(worker, &call, name, bounds_of, deadline).await?;
     }
 
-    let (node, limits) = (call.writer(worker), worker.shared.options.limits);
+    let node = call.writer(worker);
+    let limits = worker.shared.options.limits;
     let reserve = |bytes| permit.reserve_body_up_to(bytes);
     let copied = copy_part::<Problem>(&node, order.clone(), limits, reserve, deadline).await?;
     let CopiedPart { began_at, revision, keys, leased, next } =

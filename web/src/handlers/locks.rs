@@ -43,8 +43,9 @@ struct LockView {
 pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let lock = writable_lock(&call)?;
     let permit = worker.shared.edge.admission.admit()?;
-    let (until, limits, step_timeout) =
-        (deadline(worker, &call)?, worker.shared.options.limits, worker.shared.options.request_timeout);
+    let until = deadline(worker, &call)?;
+    let limits = worker.shared.options.limits;
+    let step_timeout = worker.shared.options.request_timeout;
     let body = read_body(worker, &call, payload, SMALL_BODY, &permit, call.started + step_timeout).await;
     let LockBody { ttl, lease, holder } = body.and_then(|body| parse(&body))?;
     let lease = call.choose_lease(lease, ttl.map(|text| text.0.parse()).transpose()?)?;
@@ -54,8 +55,10 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
         call.check_attach(worker, [id], call.started + step_timeout).await?;
     }
     call.caller.depend_on_lock(lock.clone());
-    let (id, held_by) = (lease.id(), format!("another key with the prefix {}", echo(&lock.0.lower)));
-    let (waiter, caller) = (worker.clone(), call.caller.clone());
+    let id = lease.id();
+    let held_by = format!("another key with the prefix {}", echo(&lock.0.lower));
+    let waiter = worker.clone();
+    let caller = call.caller.clone();
     // A client that has closed its sending side is probably gone, and would block the lock for a whole TTL.
     let pipeline = Pipeline::of(call.http);
     let give_up = async move {

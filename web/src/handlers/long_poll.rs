@@ -50,7 +50,8 @@ pub(crate) async fn long_poll<'a>(
 
 /// The answer if nothing has changed by the timeout, or by the time the server stops.
 async fn wait(worker: &Worker, call: &Call<'_>, since: Revision) -> Result<Option<Reply>, Problem> {
-    let (params, options) = (call.params()?, &worker.shared.options);
+    let params = call.params()?;
+    let options = &worker.shared.options;
     let freshness = params.freshness(options.read_consistency)?;
     let deadline = call.deadline(worker, &params);
     let keys = watched_keys(call)?;

@@ -58,7 +58,8 @@ fn write_raft(page: &mut Page, cluster: &ClusterStatus) {
     let leadership = &cluster.leadership;
     let has_leader = cluster.has_leader();
     let is_leader = has_leader && leadership.is_local;
-    let (totals, agreement) = (&cluster.transfer_totals, &cluster.agreement);
+    let totals = &cluster.transfer_totals;
+    let agreement = &cluster.agreement;
     let voters = cluster.members.iter().filter(|member| member.role == MemberRole::Voter).count();
     page.gauge("vaultdb_server_has_leader", "Whether this node knows a leader.", u8::from(has_leader));
     page.gauge("vaultdb_server_is_leader", "Whether this node leads with a quorum.", u8::from(is_leader));
@@ -155,7 +156,8 @@ fn write_pending(page: &mut Page, replication: &ReplicationStatus) {
 }
 
 fn write_store(page: &mut Page, status: &NodeStatus) {
-    let (store, cache) = (&status.store, &status.store.cache);
+    let store = &status.store;
+    let cache = &status.store.cache;
     page.gauge("vaultdb_store_revision", "Revision of the local store.", store.revision);
     page.gauge("vaultdb_store_oldest_revision", "Oldest revision in the history.", store.oldest_revision);
     page.gauge("vaultdb_store_keys_estimate", "Estimated keys in the local store.", store.keys_estimate);
@@ -276,7 +278,8 @@ fn write_ports(page: &mut Page, node: &WorkerHandle) {
 }
 
 fn write_http(page: &mut Page, shared: &Shared) {
-    let (admission, counters) = (&shared.edge.admission, &shared.counters);
+    let admission = &shared.edge.admission;
+    let counters = &shared.counters;
     page.gauge("vaultdb_events_streams", "Open event streams.", admission.event_streams());
     let help = "Requests that were admitted and have no response yet.";
     page.gauge("vaultdb_http_requests_in_flight", help, admission.requests_in_flight());
@@ -291,7 +294,8 @@ fn write_http(page: &mut Page, shared: &Shared) {
     page.counter("vaultdb_audit_lost_lines_total", help, shared.edge.audit_log.lost());
     let mut family = page.family("vaultdb_http_requests_total", "counter", "Completed requests.");
     for series in counters.requests() {
-        let (route, method) = (series.route.pattern(), series.verb.as_str());
+        let route = series.route.pattern();
+        let method = series.verb.as_str();
         let status = series.status.to_string();
         family.value(&[("route", route), ("method", method), ("status", &status)], series.count);
     }

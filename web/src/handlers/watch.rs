@@ -34,7 +34,8 @@ const FOREIGN_DISTANCE_MIN: u64 = 1_000_000;
 const FOREIGN_REVISION_END: Revision = 1 << 53;
 
 pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, Problem> {
-    let (params, query) = (call.params()?, call.http.uri().query());
+    let params = call.params()?;
+    let query = call.http.uri().query();
     let last_id = last_event_id(call.http.headers())?;
     let request = parse_watch(query, last_id)?;
     let until = find_number(query, "until")?.unwrap_or(Revision::MAX);
@@ -52,7 +53,8 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, 
     }
     let with_before = request.with_before;
     let watch = begin(worker, request, deadline).await?;
-    let (revision, caller) = (watch.created_at(), call.caller.clone());
+    let revision = watch.created_at();
+    let caller = call.caller.clone();
     let sender = Sender {
         worker: Rc::clone(worker),
         watch,
@@ -93,7 +95,7 @@ fn refuse_foreign(since: Revision, was_seen: bool, current: Revision) -> Result<
 }
 
 /// # Errors
-/// Those of a read, 410 `compacted`, and 429 `overloaded` that names the limit of watchers.
+/// Returns the errors of a read, 410 `compacted`, and 429 `overloaded` that names the limit of watchers.
 pub(crate) async fn begin(
     worker: &Worker,
     request: WatchRequest,

@@ -23,7 +23,7 @@ pub(crate) struct Cursor {
     pub(crate) origin: Origin,
     /// The view that the first node keeps for a while.
     pub(crate) listing: ListingId,
-    /// It has no `revision` and no `within`. Without a query, only the node with the view can continue.
+    /// The query has no `revision` and no `within`. Without a query, only the node with the view can continue.
     pub(crate) query: Option<ListQuery>,
     /// Last key of the previous page.
     pub(crate) after: Key,

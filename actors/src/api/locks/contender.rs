@@ -41,7 +41,7 @@ pub enum LockOutcome {
     },
     /// The request has left the queue.
     GaveUp,
-    /// Its key was deleted while it waited, usually because its lease ended.
+    /// The contender's key was deleted while it waited, usually because its lease ended.
     Removed,
 }
 
@@ -89,7 +89,8 @@ impl Contender {
 
     /// A repeated request keeps its place. Calling this again returns the outcome of the first call.
     pub async fn enqueue(&self, worker: &WorkerHandle) -> Result<(), TxnError> {
-        let (set, get) = (self.set(), Operation::Get(self.get_own()));
+        let set = self.set();
+        let get = Operation::Get(self.get_own());
         let is_new = vec![self.own(Relation::Equal, Operand::Created(0))];
         let claim = Txn { compare: is_new, success: vec![set.clone()], failure: vec![set, get] };
         let mut done = self.transact_once(worker, claim).await.inspect_err(|error| {
@@ -181,8 +182,8 @@ impl Contender {
         };
         let mut delete = Txn::from(Operation::delete(self.own_key()));
         if !is_unused {
-            let (keys, operand) =
-                (KeySet::Range(self.request.lock.0.clone()), Operand::Created(fence.cast_signed() - 1));
+            let keys = KeySet::Range(self.request.lock.0.clone());
+            let operand = Operand::Created(fence.cast_signed() - 1);
             let is_oldest = vec![Compare { keys, relation: Relation::Greater, operand }];
             delete = Txn { compare: is_oldest, success: Vec::new(), failure: delete.success };
         }
@@ -213,7 +214,8 @@ impl Contender {
     }
 
     fn set(&self) -> Operation {
-        let (value, lease) = (Some(self.value.clone()), Attach::To(Some(self.request.lease.id())));
+        let value = Some(self.value.clone());
+        let lease = Attach::To(Some(self.request.lease.id()));
         Operation::Set { key: self.key.clone(), value, lease, with_before: false }
     }
 

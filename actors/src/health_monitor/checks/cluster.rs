@@ -32,7 +32,8 @@ impl Check for Cluster {
         if let Some(reason) = &status.fatal {
             return Some(HealthState::failed(format!("consensus stopped: {reason}")));
         }
-        let (now, options) = (observed.now, observed.options);
+        let now = observed.now;
+        let options = observed.options;
         let mut findings = Vec::new();
         let no_leader = |text: &str| Finding { kind: FindingKind::NoLeader, text: text.into() };
         let local = |text| Finding { kind: FindingKind::Local, text };
@@ -128,7 +129,8 @@ fn peers_with(
 
 /// Checks whether a following cluster keeps up with its source. Never fails: the node is ready to be promoted without the source.
 pub(super) fn check_following(observed: &Observation<'_>) -> Option<HealthState> {
-    let (status, lag_degraded) = (observed.follow?, observed.options.follow_lag_degraded);
+    let status = observed.follow?;
+    let lag_degraded = observed.options.follow_lag_degraded;
     Some(match (status.phase, &status.problem) {
         (Phase::Halted, Some(reason)) => HealthState::degraded(format!("following is halted: {reason}")),
         (_, Some(problem)) => HealthState::degraded(problem),
@@ -173,7 +175,8 @@ pub(super) fn check_identity(observed: &Observation<'_>) -> Option<HealthState> 
 /// Checks that the cluster follows the flags of this node. Otherwise its operator believes in a value that has no effect.
 pub(super) fn check_flags(observed: &Observation<'_>) -> Option<HealthState> {
     let (replica, status) = observed.replica.filter(|_| observed.has_flags)?;
-    let (settings, me) = (replica.store().settings(), &status.node.name);
+    let settings = replica.store().settings();
+    let me = &status.node.name;
     let difference = |setting: Setting| {
         let (name, flag, (value, origin)) =
             (setting.name(), settings.flag_of(me, setting)?, settings.get(setting)?);

@@ -39,7 +39,8 @@ pub(super) async fn watch(
     body: RequestBody,
 ) -> Result<AnswerBody, Error> {
     let place = client.admit_health_call()?;
-    let (request, outbox) = (read(worker, body).await?, client.outbox.clone());
+    let request = read(worker, body).await?;
+    let outbox = client.outbox.clone();
     let changes = unfold((worker.clone(), request, None, place), async |(worker, request, last, place)| {
         let change = next_status(&worker, &request, last).await;
         Some((change.clone(), (worker, request, change.ok(), place)))

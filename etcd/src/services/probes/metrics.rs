@@ -144,10 +144,11 @@ fn write_disk_times(page: &mut Page, times: &WriteTimes) {
 }
 
 fn write_calls(page: &mut Page, shared: &Shared) {
-    let (traffic, help) = (&shared.traffic, "Bytes of gRPC messages sent to clients.");
+    let traffic = &shared.traffic;
+    let help = "Bytes of gRPC messages sent to clients.";
     page.counter("etcd_network_client_grpc_sent_bytes_total", help, traffic.grpc_sent_bytes.load(Relaxed));
-    let (received, help) =
-        (traffic.grpc_received_bytes.load(Relaxed), "Bytes of gRPC messages from clients.");
+    let received = traffic.grpc_received_bytes.load(Relaxed);
+    let help = "Bytes of gRPC messages from clients.";
     page.counter("etcd_network_client_grpc_received_bytes_total", help, received);
     let calls = Vec::from_iter(
         METHODS.iter().map(|&(method, ..)| (method, shared.counters[method as usize].calls())),

@@ -55,8 +55,9 @@ pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request
     }
     // h2 would keep a body that nobody reads.
     let request = request.map(drop);
-    let (outbox, path, query) =
-        (&client.outbox, request.uri().path(), request.uri().query().unwrap_or_default());
+    let outbox = &client.outbox;
+    let path = request.uri().path();
+    let query = request.uri().query().unwrap_or_default();
     if !is_probe_method(request.method()) && (is_public(path) || path == METRICS) {
         return plain(outbox, StatusCode::METHOD_NOT_ALLOWED);
     }
@@ -114,7 +115,8 @@ async fn check(worker: &Worker, query: &str) -> Result<(), String> {
 }
 
 async fn scrape(worker: &Worker, client: &Client, headers: &HeaderMap) -> Answer {
-    let (mut caller, outbox) = (caller_of(worker, client, headers), &client.outbox);
+    let mut caller = caller_of(worker, client, headers);
+    let outbox = &client.outbox;
     if let Err(error) = admit_scrape(worker, &mut caller).await {
         let status = error.audit_status();
         worker.shared.edge.audit_log.record(Some(status.as_u16()), false, false, || AuditEntry {

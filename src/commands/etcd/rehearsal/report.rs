@@ -35,7 +35,7 @@ enum Kind {
     Unchecked,
 }
 
-/// It is also the logger of the process, because the real start logs a warning for each flag that it treats differently.
+/// The report is also the logger of the process, because the real start logs a warning for each flag that it treats differently.
 #[derive(Default)]
 pub struct Report {
     findings: Mutex<Vec<(Kind, String)>>,

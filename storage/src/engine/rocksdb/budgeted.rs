@@ -38,7 +38,7 @@ impl std::ops::Deref for BudgetedDb {
 }
 
 impl BudgetedDb {
-    /// Its budget is unlimited at first.
+    /// The budget is unlimited at first.
     pub(super) fn new(db: DB) -> Self {
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
@@ -144,7 +144,9 @@ impl BudgetedDb {
     }
 
     pub(super) fn space(&self) -> Result<StoreSpace, StorageError> {
-        let (mut file_bytes, mut level_0_bytes, mut largest_bytes) = (0, 0, 0);
+        let mut file_bytes = 0;
+        let mut level_0_bytes = 0;
+        let mut largest_bytes = 0;
         for file in self.db.live_files()? {
             let bytes = file.size as u64;
             file_bytes += bytes;

@@ -296,7 +296,8 @@ fn open_error(dir: &Path, error: rocksdb::Error) -> StorageError {
 fn verify(db: &DB, throttle: Throttle<'_>) -> Result<bool, StorageError> {
     let ranges = survey::load(db)?.unwrap_or_default();
     // The first size is that of the keys before all stored ranges.
-    let (mut sizes, mut passed) = (vec![Size::default(); ranges.len() + 1], 0);
+    let mut sizes = vec![Size::default(); ranges.len() + 1];
+    let mut passed = 0;
     let mut options = ReadOptions::default();
     options.fill_cache(false);
     options.set_verify_checksums(true);

@@ -176,8 +176,8 @@ fn load_tokens(db: &DB) -> Result<Tokens, StorageError> {
     let tokens: Tokens = load_all(db, key_layout::TOKEN, "an access token")?.into_iter().collect();
     let revision = get(db, key_layout::USERS_REVISION, "the revision of the users")?;
     let Some(revision) = revision else { return Ok(tokens) };
-    let (users, roles) =
-        (load_all(db, key_layout::USER, "a user")?, load_all(db, key_layout::ROLE, "a role")?);
+    let users = load_all(db, key_layout::USER, "a user")?;
+    let roles = load_all(db, key_layout::ROLE, "a role")?;
     let is_auth_enabled = db.get_pinned(key_layout::AUTH_ENABLED)?.is_some();
     let session_key = get(db, key_layout::SESSION_KEY, "the key of sessions")?;
     let users = Users::new(revision, users, roles).with_auth_enabled(is_auth_enabled);
