@@ -153,7 +153,7 @@ fn from_file(path: &str, disputed: &mut Vec<String>) -> Result<Vec<Given>, Failu
                     continue;
                 }
                 disputed.push(format!(
-                    "{place}: etcd ignores this key there, but VaultDB would obey it: remove it"
+                    "{place}: etcd ignores this key there, but VaultDB may obey it: remove it"
                 ));
             }
             let dispute = if flag.is_some() { dispute_list(&node) } else { dispute_unknown_key(&key) };
@@ -191,6 +191,7 @@ fn repeated_keys(entries: &[(String, Node)], path: &str) -> Vec<String> {
     let mut seen = HashMap::new();
     let repeated = entries.iter().filter(|(key, node)| {
         let earlier = seen.insert(key.to_ascii_lowercase(), node.text());
+        // A section or a list has no text to compare, so it counts as different.
         earlier.is_some_and(|earlier| earlier.is_none() || earlier != node.text())
     });
     repeated
