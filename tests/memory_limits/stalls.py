@@ -56,7 +56,11 @@ def two_voters(node: Node) -> Iterator[tuple[Node, Node]]:
     with new() as leader, new("-join", f"{HOST}:{leader.port}") as follower:
         leader.start()
         follower.start()
-        yield leader, follower
+        try:
+            yield leader, follower
+        except Exception:
+            print(f"--- the first leader\n{leader.log()}\n--- its follower\n{follower.log()}")
+            raise
 
 
 def write(node: Node, total_mib: int, value_bytes: int) -> None:
