@@ -35,7 +35,8 @@ tier_test_more() {
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
     # This locks the directory of the development build, so the steps after it must not call cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
-    step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not release_0_5_0'
+    step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py \
+                               -m 'not release_0_5_0 and not heavy'
     step   conformance      15 on_debug tests/conformance/run.sh -m 'not long'
     step   mixed-faults     15 on_debug tests/faults/run.sh mixed --mode native --sequences 6 --jobs 3
     step   runbooks         10 on_debug tests/faults/run.sh runbooks --sequences 6 --jobs 3
@@ -61,6 +62,7 @@ tier_release_check() {
     step   conformance      30 on_debug tests/conformance/run.sh
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
     step   etcd-from-0.5.0  40 on_debug etcd_tests_with_0_5_0
+    step   etcd-heavy       10 on_debug tests/etcd/run.sh -m heavy -n 0
     step   runbooks         45 on_debug tests/faults/run.sh runbooks --sequences 200 --jobs 6 --seed "${SEED:-$(date +%s)}"
     step   takeovers        20 on_debug tests/etcd/run.sh test_takeover.py --takeovers 30 --seed "${SEED:-$(date +%s)}"
     step   mixed-faults     60 on_debug mixed_faults native

@@ -186,12 +186,6 @@ def damage_log(site):
         log.write(b"damage")
 
 
-def add_too_many_leases(site):
-    site.stop(0)
-    write_leases(site.home / "m0/member/snap/db", 1_000_001)
-    site.start_all([0], binary=ETCD)
-
-
 def restore_from_later_release(site):
     """etcd 3.5 ignores the storage version. The fixture has users."""
     servers.output("tar", "-xf", pathlib.Path(__file__).with_name("fixtures") / "3.7.1-snapshot.tar.xz", "-C", site.home)
@@ -208,7 +202,6 @@ def forbid_hard_links(site):
 
 
 SPOILERS = {
-    "more than the 1000000 leases": add_too_many_leases,
     "this release reads up to 3.7": restore_from_later_release,
     "has no hard links": forbid_hard_links,
     "alarm CORRUPT": lambda site: site.call(0, "maintenance/alarm", action="ACTIVATE", alarm="CORRUPT", memberID=1),
@@ -224,6 +217,18 @@ SPOILERS = {
 @pytest.mark.parametrize("reason", SPOILERS)
 def test_data_is_refused_with_the_words_of_the_real_start(one, reason):
     SPOILERS[reason](one)
+    assert_no_go(one.rehearse(0), REFUSED, reason)
+    one.stop(0)
+    assert reason in one.refusal(0)
+
+
+@pytest.mark.heavy
+def test_too_many_leases_are_refused_with_the_words_of_the_real_start(one):
+    """etcd renews all leases before it serves, which takes over a minute beside other tests."""
+    reason = "more than the 1000000 leases"
+    one.stop(0)
+    write_leases(one.home / "m0/member/snap/db", 1_000_001)
+    one.start_all([0], binary=ETCD)
     assert_no_go(one.rehearse(0), REFUSED, reason)
     one.stop(0)
     assert reason in one.refusal(0)
