@@ -2,9 +2,14 @@
 //!
 //! After a flush has failed for lack of space, RocksDB refuses all writes. It recovers by itself once there is space and no flush is
 //! queued. So no flush may be requested meanwhile, not even by a compaction.
+//!
+//! Invariant: no write waits inside RocksDB. RocksDB stalls writes while its flushes or compactions are behind. If those then find the
+//! disk full, it keeps a stalled write until there is space, and reports nothing. Such a write could not be ended, and would keep the
+//! database from being removed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use rocksdb::{
     properties, BottommostLevelCompaction, CompactOptions, ErrorKind, FlushOptions, Range, WriteBatch,
@@ -19,10 +24,14 @@ use crate::error::StorageError;
 
 /// This many neighbouring files are merged if each has less than its share of one compaction.
 const MERGED_FILES: usize = 16;
+/// A stalled write is tried again after this time. RocksDB credits the pause against the rate that it allows.
+const STALL_PAUSE: Duration = Duration::from_millis(5);
+/// A write fails after a stall of this length.
+const STALL_MAX: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct BudgetedDb {
     db: DB,
-    pub(super) write_options: WriteOptions,
+    write_options: WriteOptions,
     pub(crate) disk: Arc<DiskBudget>,
     is_abandoned: AtomicBool,
     /// The error of a write that has given up waiting for space.
@@ -42,6 +51,7 @@ impl BudgetedDb {
     pub(super) fn new(db: DB) -> Self {
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
+        write_options.set_no_slowdown(true);
         Self {
             db,
             write_options,
@@ -51,7 +61,7 @@ impl BudgetedDb {
         }
     }
 
-    /// Ends all writes with [`StorageError::Vacant`], also those that wait for space.
+    /// Ends all writes with [`StorageError::Vacant`], also those that are stalled or wait for space.
     pub(crate) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Release);
     }
@@ -78,8 +88,31 @@ impl BudgetedDb {
     }
 
     pub(crate) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
-        // A write consumes its batch, even if it fails.
-        self.retry(|| self.db.write_opt(WriteBatch::from_data(batch.data()), &self.write_options))
+        self.write_with(|| WriteBatch::from_data(batch.data()))
+    }
+
+    /// Calls `encode` for each attempt, because a write consumes its batch even if it fails.
+    pub(super) fn write_with(&self, encode: impl Fn() -> WriteBatch) -> Result<(), StorageError> {
+        self.retry(|| self.write_after_stall(&encode))
+    }
+
+    fn write_after_stall(&self, encode: &dyn Fn() -> WriteBatch) -> Result<(), StorageError> {
+        let deadline = Instant::now() + STALL_MAX;
+        loop {
+            // RocksDB also counts a refused batch against the rate that it allows, so an empty one finds out when the stall ends.
+            let written = self.try_write(WriteBatch::default()).and_then(|()| self.try_write(encode()));
+            match written {
+                Err(error) if is_stall(&error) && Instant::now() < deadline => {
+                    std::thread::sleep(STALL_PAUSE)
+                }
+                written => return Ok(written?),
+            }
+            self.check_in_use()?;
+        }
+    }
+
+    fn try_write(&self, batch: WriteBatch) -> Result<(), rocksdb::Error> {
+        self.db.write_opt(batch, &self.write_options)
     }
 
     pub(crate) fn flush(&self) -> Result<(), StorageError> {
@@ -134,11 +167,8 @@ impl BudgetedDb {
 
     /// Returns the reason for which RocksDB refuses writes.
     pub(super) fn write_nothing(&self) -> Result<(), rocksdb::Error> {
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        options.set_no_slowdown(true);
-        match self.db.write_opt(WriteBatch::default(), &options) {
-            Err(stalled) if stalled.kind() == ErrorKind::Incomplete => Ok(()),
+        match self.try_write(WriteBatch::default()) {
+            Err(error) if is_stall(&error) => Ok(()),
             written => written,
         }
     }
@@ -172,5 +202,104 @@ impl BudgetedDb {
             return 0;
         }
         self.db.get_approximate_sizes(&[Range::new(&lower, &upper)]).into_iter().sum()
+    }
+}
+
+/// A write that fails with such an error has changed nothing.
+fn is_stall(error: &rocksdb::Error) -> bool {
+    error.kind() == ErrorKind::Incomplete
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
+
+    use rocksdb::CompactionDecision;
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::options::StoreOptions;
+
+    const LEVEL_0_FILES: i32 = 2;
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    /// A database whose compaction hangs until `hold` is dropped. That field comes first, because closing waits for the compaction.
+    struct Behind {
+        hold: Sender<()>,
+        db: Arc<BudgetedDb>,
+        _dir: TempDir,
+    }
+
+    impl Behind {
+        /// Writes are slowed down, or stopped if level 0 has reached `stop_files`.
+        fn new(stop_files: i32) -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let (hold, held) = channel();
+            let mut options = settings::options(&StoreOptions::default());
+            options.create_if_missing(true);
+            options.set_level_zero_file_num_compaction_trigger(LEVEL_0_FILES);
+            options.set_level_zero_slowdown_writes_trigger(LEVEL_0_FILES);
+            options.set_level_zero_stop_writes_trigger(stop_files);
+            // All databases of the process share the threads, and other tests need some.
+            options.set_max_background_jobs(8);
+            options.set_compaction_filter("hanging", move |_: u32, _: &[u8], _: &[u8]| {
+                held.recv().ok();
+                CompactionDecision::Keep
+            });
+            let db = Arc::new(BudgetedDb::new(DB::open(&options, dir.path()).unwrap()));
+            for _ in 0..LEVEL_0_FILES {
+                db.put("flushed", "value").unwrap();
+                db.flush().unwrap();
+            }
+            Self { hold, db, _dir: dir }
+        }
+
+        fn begin_write(&self) -> Receiver<Result<(), StorageError>> {
+            let (tell, outcome) = channel();
+            let db = self.db.clone();
+            let mut batch = WriteBatch::default();
+            batch.put("key", vec![0; 1 << 20]);
+            std::thread::spawn(move || {
+                let written = db.write_batch(&batch);
+                drop(db);
+                tell.send(written).ok();
+            });
+            outcome
+        }
+
+        fn begin_stopped_write(&self) -> Receiver<Result<(), StorageError>> {
+            let outcome = self.begin_write();
+            assert!(matches!(outcome.recv_timeout(40 * STALL_PAUSE), Err(RecvTimeoutError::Timeout)));
+            outcome
+        }
+    }
+
+    #[test]
+    fn a_stopped_write_ends_when_the_database_is_abandoned() {
+        let behind = Behind::new(LEVEL_0_FILES);
+        let outcome = behind.begin_stopped_write();
+        behind.db.abandon();
+        assert!(matches!(outcome.recv_timeout(LIMIT), Ok(Err(StorageError::Vacant))));
+        assert_eq!(behind.db.get("key").unwrap(), None);
+    }
+
+    #[test]
+    fn a_stopped_write_succeeds_after_the_compaction() {
+        let behind = Behind::new(LEVEL_0_FILES);
+        let outcome = behind.begin_stopped_write();
+        drop(behind.hold);
+        outcome.recv_timeout(LIMIT).unwrap().unwrap();
+        assert!(behind.db.get("key").unwrap().is_some());
+    }
+
+    #[test]
+    fn slowed_writes_succeed_during_the_compaction() {
+        let behind = Behind::new(10 * LEVEL_0_FILES);
+        for _ in 0..5 {
+            behind.begin_write().recv_timeout(LIMIT).unwrap().unwrap();
+        }
+        assert!(behind.db.property(properties::ACTUAL_DELAYED_WRITE_RATE).unwrap() > 0);
     }
 }

@@ -72,7 +72,7 @@ impl RocksEngine {
         let automatic_compactions = AutomaticCompactions::configure(&mut options, dir);
         let db = BudgetedDb::new(DB::open(&options, dir).map_err(|error| open_error(dir, error))?);
         durable_fs::remove_leftover(&dir.join(BULK_DIR));
-        staging::discard_leftovers(&db, &db.write_options)?;
+        staging::discard_leftovers(&db)?;
         Ok(Self {
             db,
             dir: OwnedDir::new(dir.to_path_buf(), true),
@@ -178,7 +178,7 @@ impl RocksEngine {
             writes
         };
         match changes.and_then(|(_, changes)| changes.bulk.as_ref()) {
-            None => self.db.retry(|| self.db.write_opt(encode(), &self.db.write_options))?,
+            None => self.db.write_with(encode)?,
             Some(files) => {
                 self.db.flush()?;
                 self.db.retry(|| bulk::ingest(&self.db, &self.options, files, encode()))?;
@@ -186,7 +186,7 @@ impl RocksEngine {
         }
         if changes.is_some_and(|(_, changes)| changes.staging.discards) {
             self.db.flush()?;
-            self.db.retry(|| staging::discard(&self.db, &self.db.write_options))?;
+            staging::discard(&self.db)?;
             self.garbage.has_staging.store(true, Ordering::Relaxed);
         }
         // Without a history, writes do not know what they replace.

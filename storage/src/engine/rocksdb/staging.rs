@@ -1,8 +1,9 @@
 //! Keeps the entries of the staging area, and frees their disk space.
 
 use bytes::Bytes;
-use rocksdb::{ReadOptions, WriteBatch, WriteOptions, DB};
+use rocksdb::{ReadOptions, WriteBatch, DB};
 
+use super::budgeted::BudgetedDb;
 use super::metadata;
 use super::scan::scan;
 use crate::engine::key_layout::{AFTER_STAGED, STAGED};
@@ -23,19 +24,19 @@ pub(crate) fn get(db: &DB, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
 
 /// Removes all entries. Whole files go at once, so the write that made them unnecessary must be durable. Files that also have other
 /// keys, or that are being compacted, keep their part until the next compaction.
-pub(super) fn discard(db: &DB, options: &WriteOptions) -> Result<(), StorageError> {
-    db.delete_file_in_range(STAGED, AFTER_STAGED)?;
+pub(super) fn discard(db: &BudgetedDb) -> Result<(), StorageError> {
+    db.retry(|| db.delete_file_in_range(STAGED, AFTER_STAGED))?;
     let mut batch = WriteBatch::default();
     batch.delete_range(STAGED, AFTER_STAGED);
-    Ok(db.write_opt(batch, options)?)
+    db.write_batch(&batch)
 }
 
 /// Completes a [`discard`] that a crash or a snapshot has missed.
-pub(super) fn discard_leftovers(db: &DB, options: &WriteOptions) -> Result<(), StorageError> {
+pub(super) fn discard_leftovers(db: &BudgetedDb) -> Result<(), StorageError> {
     let is_empty =
         scan(db, ReadOptions::default(), (STAGED.into(), AFTER_STAGED.into()), false, |_, _| Ok(false))?;
     match is_empty || metadata::load_follow(db)?.staging().is_some() {
         true => Ok(()),
-        false => discard(db, options),
+        false => discard(db),
     }
 }
