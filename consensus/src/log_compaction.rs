@@ -15,6 +15,7 @@ use crate::log_entry::LogPayload;
 use crate::options::RaftOptions;
 use crate::raft::type_config::{index_of, TypeConfig};
 use crate::snapshot::transfers::Transfers;
+use crate::stranded::{Lag, Stranded};
 
 /// The log grows little meanwhile, compared with what is kept.
 const CHECK_INTERVAL_MS: u64 = 200;
@@ -41,6 +42,8 @@ struct Bounds {
     by_count: u64,
     /// First entry to keep by their bytes.
     by_bytes: u64,
+    /// The last entry that must go so that the stranded members get a snapshot, or 0.
+    stranded_upto: u64,
     /// The last entries of members that are catching up and need the next ones.
     awaited: Vec<u64>,
     /// Entries before this one are not kept for them.
@@ -51,7 +54,7 @@ struct Bounds {
 
 impl Bounds {
     fn purge_upto(&self) -> Option<u64> {
-        let keep_from = self.by_count.max(self.by_bytes).min(self.snapshot + 1);
+        let keep_from = self.by_count.max(self.by_bytes).max(self.stranded_upto + 1).min(self.snapshot + 1);
         // A member whose next entry is already purged needs a snapshot anyway.
         let needed = self.awaited.iter().filter(|last| **last >= self.purged).map(|last| last + 1).min();
         let needed = needed.map_or(u64::MAX, |needed| needed.max(self.awaited_from));
@@ -73,6 +76,7 @@ pub async fn compact_log(
     context: Arc<Context>,
     log: Arc<dyn LogStore<LogPayload>>,
     transfers: Arc<Transfers>,
+    stranded: Arc<Stranded>,
     disk_budget: Arc<DiskBudget>,
     options: RaftOptions,
 ) {
@@ -97,7 +101,10 @@ pub async fn compact_log(
         if is_wasteful && !transfers.need_files() {
             context.store.release_snapshot();
         }
-        if is_outdated || lacks_files || unsaved_bytes >= since_last_bytes {
+        let stranded_upto = stranded.purge_upto();
+        // The last entries are not applied if the leader needs the stranded member to commit them.
+        let is_too_old_for_stranded = snapshot < stranded_upto.min(applied);
+        if is_outdated || lacks_files || is_too_old_for_stranded || unsaved_bytes >= since_last_bytes {
             // Ignored while one is being built. An error means that consensus has stopped, which is reported elsewhere.
             drop(context.raft.trigger().snapshot().await);
         }
@@ -112,7 +119,8 @@ pub async fn compact_log(
             purged: index_of(&metrics.purged),
             by_count: (snapshot + 1).saturating_sub(options.snapshot_logs_to_keep),
             by_bytes: log.first_index_within(to_keep_bytes.saturating_add(since_snapshot)),
-            awaited: awaited(&context, &transfers, &metrics),
+            stranded_upto,
+            awaited: awaited(&context, &transfers, &stranded, &metrics),
             awaited_from: log.first_index_within(catch_up_bytes.saturating_add(since_last_bytes)),
             requested: (!context.is_leader()).then_some(requested),
         };
@@ -124,14 +132,18 @@ pub async fn compact_log(
     }
 }
 
-/// The last entries of receivers of snapshots, and of members that are reachable and lag.
+/// The last entries of receivers of snapshots, and of members that are reachable and lag, but are not stranded.
 fn awaited(
     context: &Context,
     transfers: &Transfers,
+    stranded: &Stranded,
     metrics: &openraft::RaftMetrics<TypeConfig>,
 ) -> Vec<u64> {
     let mut awaited = transfers.awaited();
     for (id, matched) in metrics.replication.iter().flatten() {
+        if stranded.contains(Lag { term: metrics.current_term, member: *id, matched: index_of(matched) }) {
+            continue;
+        }
         // A member without any entry gets either a snapshot or the log from its beginning.
         awaited.extend(matched.as_ref().filter(|_| context.peers.is_reachable(*id)).map(|id| id.index()));
     }
@@ -151,6 +163,7 @@ mod tests {
             purged: 100,
             by_count: 901,
             by_bytes: 500,
+            stranded_upto: 0,
             awaited: vec![],
             awaited_from: 0,
             requested: None,
@@ -161,6 +174,7 @@ mod tests {
         assert_eq!(upto(Bounds { by_bytes: 5000, ..bounds.clone() }), Some(1000), "not beyond the snapshot");
         assert_eq!(upto(Bounds { by_count: 0, by_bytes: 0, ..bounds.clone() }), None);
         assert_eq!(upto(Bounds { purged: 900, ..bounds.clone() }), None, "nothing left to purge");
+        assert_eq!(upto(Bounds { stranded_upto: 990, ..bounds.clone() }), Some(990), "for a stranded member");
         let deposed = Bounds { requested: Some(900), ..bounds.clone() };
         assert_eq!(upto(deposed.clone()), Some(901), "a purge that has not happened is renewed");
         assert_eq!(upto(Bounds { purged: 900, ..deposed }), None);
@@ -169,6 +183,7 @@ mod tests {
         assert_eq!(upto(needed.clone()), Some(300), "entry 301 is needed; entry 100 is already purged");
         assert_eq!(upto(Bounds { awaited_from: 400, ..needed.clone() }), Some(399), "beyond the limit");
         assert_eq!(upto(Bounds { awaited_from: 5000, ..needed.clone() }), Some(900));
+        assert_eq!(upto(Bounds { stranded_upto: 990, ..needed.clone() }), Some(300), "others still need it");
         assert_eq!(upto(Bounds { purged: 300, ..needed }), None);
     }
 

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -73,6 +74,8 @@ pub struct Running {
     pub proposer: Arc<Proposer>,
     pub early_ack: EarlyAck,
     pub follower_space: FollowerSpace,
+    /// The highest index in any append that openraft has been given.
+    pub highest_received: Arc<AtomicU64>,
     pub read_index: Arc<ReadIndex>,
     pub reads: ReadBarrier,
     pub lease_keeper: Arc<LeaseKeeper>,
@@ -138,7 +141,8 @@ impl PeerService for Running {
         if !self.follower_space.takes(&self.context.disk_budget, &append, arrived) {
             return Ok(Either::Left(ready(Response::Refused("the disk is full".into()))));
         }
-        if !append.entries.is_empty() {
+        if let Some((last, _)) = append.entries.last() {
+            self.highest_received.fetch_max(last.index, Ordering::Relaxed);
             self.election_clock.note_entries(arrived, append.prev < append.leader_commit);
         }
         let committed =
@@ -395,7 +399,8 @@ impl Running {
             Request::SnapshotBegin(begin) => {
                 self.history.check_entries(begin.vote, begin.meta.applied.log_id)?;
                 self.free_quarantined_space(begin.meta.bytes()).await?;
-                let may_vacate_for = may_vacate_for(self.context.clone(), &begin);
+                let may_vacate_for =
+                    may_vacate_for(self.context.clone(), self.highest_received.clone(), &begin);
                 let begun = self.snapshot_sink.clone().begin(
                     caller,
                     begin,
@@ -439,12 +444,20 @@ impl Running {
 }
 
 /// Returns a check for the last index of the snapshot, if that is beyond this node's log and its sender may still lead.
-fn may_vacate_for(context: Arc<Context>, begin: &SnapshotBegin) -> impl Fn() -> Option<u64> + use<> {
+fn may_vacate_for(
+    context: Arc<Context>,
+    highest_received: Arc<AtomicU64>,
+    begin: &SnapshotBegin,
+) -> impl Fn() -> Option<u64> + use<> {
     let term = begin.vote.term;
     let index = begin.meta.applied.log_id.map(|id| id.index);
     move || {
         let metrics = context.raft.metrics().borrow_watched().clone();
-        index.filter(|index| term >= metrics.current_term && metrics.last_log_index < Some(*index))
+        // While openraft waits for the log, appends wait in its queue. They reach the log as soon as there is space.
+        let (unsynced, _) = context.log_progress.unsynced();
+        let queued = (unsynced > 0).then(|| highest_received.load(Ordering::Relaxed));
+        let last_index = metrics.last_log_index.max(queued);
+        index.filter(|index| term >= metrics.current_term && last_index < Some(*index))
     }
 }
 

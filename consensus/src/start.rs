@@ -59,6 +59,7 @@ use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
 use crate::split_brain::watch::StandingWatch;
 use crate::stores::{StartError, Stores};
+use crate::stranded::{find_stranded, Stranded};
 use crate::tasks::spawn;
 use crate::transport::connection_pool::ConnectionPool;
 use crate::transport::faults::PeerFaults;
@@ -180,6 +181,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         log: stores.log.clone(),
         early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
         follower_space: Default::default(),
+        highest_received: Default::default(),
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
         keep_alives: KeepAliveSender::spawn(context.clone(), lease_keeper.clone()),
         lease_keeper,
@@ -231,7 +233,13 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
     spawn_until_stopped(context, clean_history(context.clone()));
     spawn_until_stopped(context, note_time(context.clone(), running.proposer.clone()));
     spawn_until_stopped(context, running.lease_keeper.clone().run(running.proposer.clone()));
-    spawn_until_stopped(context, compact_log(context.clone(), log.clone(), transfers, disk_budget, options));
+    let last_index = log.bounds().last.map_or(0, |last| last.index);
+    let stranded = Arc::new(Stranded::default());
+    spawn_until_stopped(context, find_stranded(context.clone(), stranded.clone(), last_index));
+    spawn_until_stopped(
+        context,
+        compact_log(context.clone(), log.clone(), transfers, stranded, disk_budget, options),
+    );
     spawn_until_stopped(context, running.addresses.clone().run());
     let addresses = running.addresses.clone();
     spawn_until_stopped(context, spread_gossip(context.clone(), move || addresses.is_searching()));

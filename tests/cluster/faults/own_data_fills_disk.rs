@@ -82,6 +82,11 @@ impl Nodes {
         assert_eq!(response.status, 200, "{}", response.text());
     }
 
+    fn compact(&self) {
+        let compaction = format!(r#"{{"revision":{}}}"#, self.cluster.status(0).revision());
+        assert_eq!(self.cluster.ask(0, &Request::post("/v1/compact", compaction)).status, 200);
+    }
+
     /// Repeats a request for as long as the node lacks space for it.
     fn ask_until_accepted(&self, request: &Request) {
         eventually("there is space", LIMIT, || {
@@ -295,8 +300,7 @@ fn a_node_exits_when_only_its_cleanup_has_waited_too_long_for_space() {
     nodes.cluster.must_put(0, "key", "first");
     nodes.cluster.must_put(0, "key", "second");
     nodes.disks[0].leave(0);
-    let compaction = format!(r#"{{"revision":{}}}"#, nodes.cluster.status(0).revision());
-    assert_eq!(nodes.cluster.ask(0, &Request::post("/v1/compact", compaction)).status, 200);
+    nodes.compact();
     let exit = eventually("it exits", LIMIT, || {
         nodes.disks[0].leave(0);
         nodes.cluster.nodes[0].exited().ok_or("it runs".into())
@@ -438,11 +442,67 @@ fn a_follower_with_a_smaller_disk_names_what_it_lacks_and_catches_up_after_a_del
     });
     nodes.assert_running();
 
+    delete_all_and_check_follower(&mut nodes);
+}
+
+fn delete_all_and_check_follower(nodes: &mut Nodes) {
     nodes.delete("odd/");
     nodes.delete("even/");
     nodes.write(1, 1);
-    let compaction = format!(r#"{{"revision":{}}}"#, nodes.cluster.status(0).revision());
-    assert_eq!(nodes.cluster.ask(0, &Request::post("/v1/compact", compaction)).status, 200);
+    nodes.compact();
     nodes.check(2, 0, 1);
+    nodes.assert_running();
+}
+
+/// The last node has no space for a few values, which the logs of the others keep.
+fn with_full_follower() -> Option<Nodes> {
+    let nodes = Nodes::start(&[4 * DISK_MIB, 4 * DISK_MIB, DISK_MIB / 3])?;
+    nodes.write(16, 0);
+    nodes.check(2, 63, 0);
+    eventually("the follower lags", LIMIT, || {
+        nodes.disks[2].leave(0);
+        nodes.cluster.put(0, "odd/small", "v", "");
+        let (_, reason) = nodes.cluster.status(2).component("cluster");
+        reason.contains("committed entries do not reach this node").then_some(()).ok_or(reason)
+    });
+    Some(nodes)
+}
+
+#[test]
+fn a_delete_frees_a_full_follower_that_has_refused_the_values_before_it() {
+    let Some(mut nodes) = with_full_follower() else { return };
+    delete_all_and_check_follower(&mut nodes);
+}
+
+#[test]
+fn a_delete_frees_a_full_follower_whose_log_the_new_leader_cannot_probe() {
+    let Some(mut nodes) = with_full_follower() else { return };
+    let successor = 1 - nodes.cluster.wait_for_leader(&[0, 1]);
+    nodes.ask_until_accepted(&Request::post("/v1/leader", format!(r#"{{"name":"node{successor}"}}"#)));
+    delete_all_and_check_follower(&mut nodes);
+}
+
+/// The follower has been sent every entry, so it must not remove its state for a snapshot that ends with the last of them.
+#[test]
+fn a_delete_frees_a_follower_whose_log_waits_for_space() {
+    let env = [("VAULTDB_WAL_SEGMENT_BYTES", "64KiB"), ("VAULTDB_BALLAST_BYTES", "0")];
+    let Some(mut nodes) = Nodes::start_with(&[4 * DISK_MIB, 4 * DISK_MIB, DISK_MIB / 3], &env) else {
+        return;
+    };
+    nodes.cluster.must_put(0, "last/key", "v");
+    nodes.write(16, 0);
+    nodes.check(2, 63, 0);
+    eventually("its log waits", LIMIT, || {
+        nodes.disks[2].leave(0);
+        nodes.delete("none/");
+        let (_, reason) = nodes.cluster.status(2).component("wal");
+        reason.contains("has waited for the disk for over 2000 ms").then_some(()).ok_or(reason)
+    });
+
+    nodes.delete("odd/");
+    // A compaction keeps what its own revision has deleted.
+    nodes.delete("last/");
+    nodes.compact();
+    nodes.check(2, 0, 0);
     nodes.assert_running();
 }
