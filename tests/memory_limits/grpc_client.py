@@ -12,7 +12,8 @@ import h2.settings
 from container import HOST, WAIT_SECONDS_MAX, expect
 
 WINDOW_BYTES = 2**30
-READ_BYTES = 2**20
+# h2 copies the rest of its input for each frame. With larger reads, this client would be too slow for its own deadline.
+READ_BYTES = 2**16
 MESSAGE_HEAD = struct.Struct(">BI")
 
 
