@@ -9,14 +9,24 @@ use vaultdb_consensus::RaftOptions;
 use vaultdb_kit::clusters::{eventually, Cluster, Plan};
 use vaultdb_kv::{Command, DiskThresholds, DiskUsage, FaultKind, Key};
 
-/// Grows the log until `done` is ready. Deleting an absent key adds no history, so snapshots keep their size.
-async fn write_until(cluster: &Cluster, via: &[usize], bytes: usize, pause: Duration, done: impl Future) {
-    let delete = Arc::new(Command::Delete { key: Key::new("k".repeat(1_000)).unwrap() });
+/// Deleting an absent key adds no history, so snapshots keep their size.
+fn deletes(count: usize, key_bytes: usize) -> Vec<Arc<Command>> {
+    vec![Arc::new(Command::Delete { key: Key::new("k".repeat(key_bytes)).unwrap() }); count]
+}
+
+/// Grows the log until `done` is ready.
+async fn write_until(
+    cluster: &Cluster,
+    via: &[usize],
+    batch: &[Arc<Command>],
+    pause: Duration,
+    done: impl Future,
+) {
     let writes = async {
         // Only the leader among them accepts it.
         for node in via.iter().cycle() {
-            let (batch, now) = (vec![delete.clone(); bytes / 1_000], Instant::now());
-            cluster.nodes[*node].propose(batch, now, now + Duration::from_secs(5)).await;
+            let now = Instant::now();
+            cluster.nodes[*node].propose(batch.to_vec(), now, now + Duration::from_secs(5)).await;
             tokio::time::sleep(pause).await;
         }
         std::future::pending::<Infallible>().await
@@ -44,13 +54,13 @@ async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_a
     for budget in cluster.disk_budgets.values() {
         budget.record(usage, DiskThresholds { read_only: 80, resume: 100 });
     }
-    let fault = FaultKind::PeerDelay { peer: Some(name(slow)), delay: Duration::from_millis(100) };
+    let fault = FaultKind::PeerDelay { peer: Some(name(slow)), delay: Duration::from_millis(500) };
     cluster.faults.inject(fault, Duration::from_secs(60)).unwrap();
     let replaced = eventually("it gets a snapshot instead", || {
         (cluster.nodes[slow].status().transfer_totals.installed > 0).then_some(())
     });
-    // The link passes about 2,000 entries a second. On a busy machine, only large batches outrun it.
-    write_until(&cluster, &[leader, fast], 128_000, Duration::ZERO, replaced).await;
+    // The link passes about 400 entries a second, whatever their size. Large batches of large entries outrun it even on a busy machine.
+    write_until(&cluster, &[leader, fast], &deletes(128, 4_000), Duration::ZERO, replaced).await;
     cluster.faults.clear(None);
     cluster.put_among(&[leader, fast], "last", "v").await;
     assert_eq!(cluster.read(slow, "last", 5_000).await.unwrap().as_deref(), Some("v"));
@@ -93,6 +103,6 @@ async fn new_node_catches_up_although_the_log_grows_faster_than_snapshots_are_se
     eventually("the log is purged", || (cluster.nodes[0].status().purged > 0).then_some(())).await;
     cluster.join("node1").await;
     let caught_up = cluster.wait_voters(2);
-    write_until(&cluster, &[0], 8 << 10, Duration::from_millis(10), caught_up).await;
+    write_until(&cluster, &[0], &deletes(8, 1_000), Duration::from_millis(10), caught_up).await;
     cluster.stop().await;
 }
