@@ -11,7 +11,8 @@ use vaultdb_kv::{Command, DiskThresholds, DiskUsage, FaultKind, Key};
 
 /// Deleting an absent key adds no history, so snapshots keep their size.
 fn deletes(count: usize, key_bytes: usize) -> Vec<Arc<Command>> {
-    vec![Arc::new(Command::Delete { key: Key::new("k".repeat(key_bytes)).unwrap() }); count]
+    let delete = Arc::new(Command::Delete { key: Key::new("k".repeat(key_bytes)).unwrap() });
+    vec![delete; count]
 }
 
 /// Grows the log until `done` is ready.
