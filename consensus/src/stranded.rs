@@ -107,8 +107,8 @@ async fn first_purge(context: &Context, member: NodeId, shrunk_at: u64) -> Optio
     let metrics = context.raft.metrics().borrow_watched().clone();
     let lacks_purged_entries = health.applied < index_of(&metrics.purged);
     // A member that replaced its state by one of the same size would be full again.
-    let would_gain_space = health.applied < shrunk_at;
-    let is_stranded = health.alarms.is_full && (lacks_purged_entries || would_gain_space);
+    let may_gain_space = health.applied < shrunk_at;
+    let is_stranded = health.alarms.is_full && (lacks_purged_entries || may_gain_space);
     if !is_stranded {
         return None;
     }
@@ -116,13 +116,21 @@ async fn first_purge(context: &Context, member: NodeId, shrunk_at: u64) -> Optio
     metrics.last_log_index.map(Purge::ToEndOfLog)
 }
 
-/// Adds an empty entry once the log is purged up to `first`. After a failure, the next check tries again.
+/// Adds one empty entry once the log is purged up to `first`.
 async fn second_purge(context: &Context, first: u64) -> Option<Purge> {
-    if index_of(&context.raft.metrics().borrow_watched().purged) < first {
+    let metrics = context.raft.metrics().borrow_watched().clone();
+    if index_of(&metrics.purged) < first {
         return None;
     }
-    let written = timeout(WRITE_TIMEOUT, context.raft.write_blank()).await.ok()?.ok()?;
-    Some(Purge::ToUnsentEntry(written.log_id.index()))
+    let next_index = metrics.last_log_index? + 1;
+    let index = match timeout(WRITE_TIMEOUT, context.raft.write_blank()).await {
+        Ok(Ok(written)) => written.log_id.index(),
+        // A refused write has added nothing, so the next check tries again.
+        Ok(Err(_)) => return None,
+        // The entry waits for a quorum. Another one would only lengthen the log.
+        Err(_) => next_index,
+    };
+    Some(Purge::ToUnsentEntry(index))
 }
 
 /// Notices when this node's store shrinks.
