@@ -1,6 +1,7 @@
 //! Controls headless Chromium through the DevTools protocol.
 //!
-//! Uses a pair of pipes, which needs neither a port nor a WebSocket. Every wait has a limit.
+//! Uses a pair of pipes, which needs neither a port nor a WebSocket. Every wait has a limit. A crate for this protocol would
+//! lengthen `make test`, which starts no browser: Cargo builds all development dependencies for each test program.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use base64::prelude::{Engine, BASE64_STANDARD};
 use serde_json::{json, Value};
 use tempfile::TempDir;
 
@@ -65,6 +67,7 @@ impl Browser {
             .arg(program)
             .args(["--headless", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--no-first-run"])
             .args(["--disable-dev-shm-usage", "--remote-debugging-pipe"])
+            .args(["--disable-background-networking", "--disable-component-update"])
             .args(flags)
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .arg("about:blank")
@@ -298,7 +301,7 @@ impl Browser {
         let clip = json!({"x": 0, "y": 0, "width": width, "height": height, "scale": 1});
         let params = json!({"format": "png", "clip": clip, "captureBeyondViewport": true});
         let shot = self.call("Page.captureScreenshot", params);
-        decode_base64(shot["data"].as_str().unwrap())
+        BASE64_STANDARD.decode(shot["data"].as_str().unwrap()).unwrap()
     }
 }
 
@@ -312,21 +315,4 @@ impl Drop for Browser {
 
 fn element(selector: &str) -> String {
     format!("document.querySelector({})", json!(selector))
-}
-
-fn decode_base64(text: &str) -> Vec<u8> {
-    let value = |c: u8| match c {
-        b'A'..=b'Z' => c - b'A',
-        b'a'..=b'z' => c - b'a' + 26,
-        b'0'..=b'9' => c - b'0' + 52,
-        b'+' => 62,
-        _ => 63,
-    };
-    let mut bytes = Vec::new();
-    for four in text.trim_end_matches('=').as_bytes().chunks(4) {
-        let bits = four.iter().fold(0u32, |bits, c| bits << 6 | u32::from(value(*c)));
-        let shifted = (bits << (6 * (4 - four.len()) + 8)).to_be_bytes();
-        bytes.extend_from_slice(&shifted[..four.len() * 6 / 8]);
-    }
-    bytes
 }
