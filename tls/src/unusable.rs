@@ -65,7 +65,8 @@ impl From<webpki::Error> for Unusable {
             Error::UnknownIssuer | Error::InvalidSignatureForPublicKey => Unusable::OtherAuthority,
             Error::UnsupportedCertVersion => Unusable::Version1,
             Error::CaUsedAsEndEntity => Unusable::OfAuthority,
-            Error::UnsupportedSignatureAlgorithmContext(_) => Unusable::Other(
+            Error::UnsupportedSignatureAlgorithmContext(_)
+            | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Unusable::Other(
                 "its signature needs SHA-256 or better, and RSA, P-256, P-384, P-521 or Ed25519".into(),
             ),
             other => Unusable::Other(other.to_string()),
