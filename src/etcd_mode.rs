@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use vaultdb_actors::SessionTtl;
-use vaultdb_consensus::bootstrap::facts::ForeignData;
+use vaultdb_consensus::bootstrap::facts::EtcdDataDir;
 use vaultdb_edge::{CertificateRules, JwtVerifier};
 use vaultdb_etcd::{FlagLimits, Port};
 use vaultdb_etcd_data::{is_data_directory, Database};
@@ -37,7 +37,7 @@ pub struct EtcdSetup {
     pub unmet_flags: Vec<Failure>,
     pub quota_bytes: Option<u64>,
     pub layout: Layout,
-    pub foreign: Option<ForeignData>,
+    pub foreign: Option<EtcdDataDir>,
     pub forces_new_cluster: bool,
     /// Keeps etcd from starting until the takeover is committed.
     pub locked_database: Arc<Mutex<Option<Database>>>,

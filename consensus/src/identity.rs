@@ -13,7 +13,7 @@ use vaultdb_kv::{unix_ms, MemberAddr, NodeId, Versions};
 use vaultdb_storage::{StorageError, VersionedFile};
 
 use crate::cluster_id;
-use crate::foreign_data::ForeignData;
+use crate::etcd_data_dir::EtcdDataDir;
 
 pub(crate) const FILE: VersionedFile = VersionedFile { name: "identity.json", format: 1 };
 pub const FIRST_NODE_ID: NodeId = 1;
@@ -54,7 +54,7 @@ pub struct Newcomer {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restores: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub foreign: Option<ForeignData>,
+    pub foreign: Option<EtcdDataDir>,
     /// The cluster of which it has an intact state, although it cannot run as a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds_state_of: Option<String>,

@@ -4,7 +4,7 @@
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.
 //!
-//! Each module uses only those before it in this order: `tasks`, `site`, `zones`, `api`, `foreign_data`, `cluster_id`, `identity`,
+//! Each module uses only those before it in this order: `tasks`, `site`, `zones`, `api`, `etcd_data_dir`, `cluster_id`, `identity`,
 //! `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `network_fault`, `context`,
 //! `peer_status`, `split_brain`, `write`, `read_index`, `lease`,
 //! `leader_call`, `leadership`, `membership`, `repair`, `hint_files`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
@@ -24,7 +24,7 @@ pub mod bootstrap;
 pub mod bulk_pace;
 pub mod cluster_id;
 mod context;
-mod foreign_data;
+mod etcd_data_dir;
 mod handle;
 mod hint_files;
 mod history_compaction;

@@ -15,7 +15,7 @@ use std::cmp::Reverse;
 use vaultdb_kv::{majority, version, NodeId, Versions};
 
 use super::facts::{
-    Answer, Cluster, Directory, Donor, Entry, Facts, ForeignData, ForeignMember, Listed, Peer,
+    Answer, Cluster, Directory, Donor, Entry, EtcdDataDir, EtcdDirMember, Facts, Listed, Peer,
 };
 use super::wait_reason::WaitReason;
 use crate::cluster_id::is_younger;
@@ -66,7 +66,7 @@ pub enum Step {
 pub struct Proposal {
     /// In the order of their names.
     pub voters: Vec<Newcomer>,
-    pub learners: Vec<ForeignMember>,
+    pub learners: Vec<EtcdDirMember>,
 }
 
 pub fn decide(facts: &Facts) -> Step {
@@ -112,7 +112,7 @@ pub fn decide(facts: &Facts) -> Step {
             Some(_) if facts.forces => {
                 Step::Propose(Proposal { voters: vec![facts.me.clone()], learners: Vec::new() })
             }
-            Some(data) => as_planned(facts).unwrap_or_else(|| with_foreign_data(facts, data)),
+            Some(data) => as_planned(facts).unwrap_or_else(|| with_etcd_data(facts, data)),
             None => as_planned(facts).unwrap_or_else(|| without_data(facts)),
         },
     }
@@ -162,7 +162,7 @@ fn as_planned(facts: &Facts) -> Option<Step> {
     led.map(join).or_else(|| facts.clusters().find_map(without_leader))
 }
 
-fn with_foreign_data(facts: &Facts, data: &ForeignData) -> Step {
+fn with_etcd_data(facts: &Facts, data: &EtcdDataDir) -> Step {
     let learner = data.learner_instance(data.member_id);
     let lists_learner = |_: &Peer, cluster: &Cluster| cluster.find_instance(&learner).is_some();
     match find_led(facts, lists_learner) {
@@ -222,7 +222,7 @@ fn join((peer, cluster): (&Peer, &Cluster)) -> Step {
 }
 
 /// The foreign data of a peer in which this node is a voter.
-fn data_that_need_me(facts: &Facts) -> Option<&ForeignData> {
+fn data_that_need_me(facts: &Facts) -> Option<&EtcdDataDir> {
     let mut all = facts.peers.iter().filter_map(|peer| match &peer.answer {
         Answer::Newcomer(node) => node.foreign.as_ref(),
         _ => None,
@@ -243,10 +243,10 @@ fn form(facts: &Facts, expect: usize) -> Step {
 }
 
 /// The newest successor of `known` has the list of members that counts.
-fn take_over(facts: &Facts, known: &ForeignData) -> Step {
+fn take_over(facts: &Facts, known: &EtcdDataDir) -> Step {
     let nodes = facts.newcomers(|_| true);
     let holders = nodes.iter().filter_map(|node| Some((node, node.foreign.as_ref()?)));
-    let votes_in = |data: &ForeignData, node: &Newcomer| data.voters().any(|voter| voter.name == node.name);
+    let votes_in = |data: &EtcdDataDir, node: &Newcomer| data.voters().any(|voter| voter.name == node.name);
     let successors = holders.filter(|(node, data)| known.precedes(data) && votes_in(data, node));
     let found = successors.min_by_key(|(_, data)| Reverse(data.position));
     let newest = found.map_or(known, |(_, data)| data);

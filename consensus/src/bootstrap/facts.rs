@@ -3,7 +3,7 @@
 use vaultdb_kv::NodeId;
 
 use super::holder::HOLDER_ID;
-pub use crate::foreign_data::{ForeignData, ForeignMember, ForeignOrigin};
+pub use crate::etcd_data_dir::{EtcdDataDir, EtcdDirMember, EtcdOrigin};
 use crate::identity::{Newcomer, Plan};
 use crate::options::NodeMode;
 pub use crate::transport::hello::{Listed, Roster};

@@ -15,7 +15,7 @@ use vaultdb_storage::StateMachine;
 use vaultdb_tls::{Certificates, PeerCertificate, TlsError};
 
 use super::error::BootError;
-use super::facts::{Directory, Entry, Facts, ForeignData};
+use super::facts::{Directory, Entry, EtcdDataDir, Facts};
 use super::wait_reason::Notice;
 use crate::identity::{Identity, Member, Newcomer};
 use crate::snapshot::send::STEP_MAX;
@@ -41,7 +41,7 @@ pub struct BootOptions {
     /// With it, a cluster that this node proposes is never empty. Needs a data directory.
     pub restorer: Option<Arc<dyn Restorer>>,
     /// Describes what the restorer has, if that is etcd's directory.
-    pub foreign: Option<ForeignData>,
+    pub foreign: Option<EtcdDataDir>,
     /// Whether the node has `--force-new-cluster`.
     pub forces: bool,
     /// Whether files outside the data directory show that it has had a member.

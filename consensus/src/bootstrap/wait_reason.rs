@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::facts::{Answer, Directory, Facts, ForeignData, Peer};
+use super::facts::{Answer, Directory, EtcdDataDir, Facts, Peer};
 use crate::identity::Newcomer;
 use crate::options::NodeMode;
 use crate::transport::etcd_peer::NO_MIXING;
@@ -143,8 +143,8 @@ impl WaitReason {
                 "Check their --data-dir. To continue without the writes that only they had, stop the member with the newest \
                  data and {force}"
             ),
-            Self::NoMajority => "Start the other nodes. If they are corrupt, too, run `vaultdb check` on each, and see docs/operate/recovery.md, \
-                                 \"More than half of the nodes are corrupt\""
+            Self::NoMajority => "Start the other nodes. If there are none, or they are corrupt too, run `vaultdb check` on each node, and \
+                                 see docs/operate/recovery.md, \"More than half of the nodes are corrupt\""
                 .into(),
             Self::Removed => format!("To let it join again, {reset} and {join}"),
             Self::Copy => facts.mode.ways_out_of_a_copy(),
@@ -191,7 +191,7 @@ fn describe_peer(Peer { address, answer, .. }: &Peer) -> String {
 }
 
 fn describe_newcomer(node: &Newcomer) -> String {
-    let Some(ForeignData { origin, revision, position, .. }) = &node.foreign else {
+    let Some(EtcdDataDir { origin, revision, position, .. }) = &node.foreign else {
         return match &node.holds_state_of {
             Some(cluster_id) => format!("cannot run, but has an intact state of cluster {cluster_id}"),
             None if node.restores => "has a backup to restore".into(),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use vaultdb_consensus::bootstrap::facts::{
-    self, Answer, Cluster, Directory, Facts, ForeignData, ForeignMember, ForeignOrigin, Listed, Peer, Roster,
+    self, Answer, Cluster, Directory, EtcdDataDir, EtcdDirMember, EtcdOrigin, Facts, Listed, Peer, Roster,
 };
 use vaultdb_consensus::bootstrap::Step;
 use vaultdb_consensus::identity::{Newcomer, Plan};
@@ -109,7 +109,7 @@ pub fn newcomer(node: usize, instance: u8, data: Option<Data>, restores: bool) -
     }
 }
 
-fn foreign(owner: usize, data: Data) -> ForeignData {
+fn foreign(owner: usize, data: Data) -> EtcdDataDir {
     let (restored, position) = match data {
         Data::Snapshot => (Some("one".into()), 3),
         Data::OtherSnapshot => (Some("other".into()), 3),
@@ -117,7 +117,7 @@ fn foreign(owner: usize, data: Data) -> ForeignData {
         Data::Split => (None, 15),
         Data::Newer => (None, 20),
     };
-    let member = |node: usize| ForeignMember {
+    let member = |node: usize| EtcdDirMember {
         id: node as u64,
         name: node.to_string(),
         address: node.to_string(),
@@ -125,8 +125,8 @@ fn foreign(owner: usize, data: Data) -> ForeignData {
     };
     let members =
         NODES.into_iter().filter(|node| data != Data::Split || *node == owner).map(member).collect();
-    let origin = ForeignOrigin { cluster_id: 1, restored };
-    ForeignData {
+    let origin = EtcdOrigin { cluster_id: 1, restored };
+    EtcdDataDir {
         origin,
         member_id: owner as u64,
         position,

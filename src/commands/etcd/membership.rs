@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use vaultdb_config::Config;
-use vaultdb_consensus::bootstrap::facts::{ForeignData, ForeignMember, ForeignOrigin};
+use vaultdb_consensus::bootstrap::facts::{EtcdDataDir, EtcdDirMember, EtcdOrigin};
 use vaultdb_consensus::bootstrap::KnownMember;
 use vaultdb_etcd_data::{DataDirectory, Member, Membership};
 use vaultdb_kv::etcd_member::Url;
@@ -18,7 +18,7 @@ pub const PEER_URL: &str = "http://localhost:2380";
 pub struct Place {
     /// There is at least one.
     pub peer_urls: Vec<String>,
-    pub foreign: Option<ForeignData>,
+    pub foreign: Option<EtcdDataDir>,
 }
 
 /// Gives the configuration the node's name, address and peers.
@@ -94,10 +94,10 @@ fn of_etcd(flags: &Flags, data: &DataDirectory, membership: Membership) -> Resul
     })?;
     let describe = |Member { id, peer_urls, is_learner }: &Member| {
         let url = first_url(peer_urls)?;
-        Ok(ForeignMember { id: *id, name: url.node_name(), address: url.address, is_learner: *is_learner })
+        Ok(EtcdDirMember { id: *id, name: url.node_name(), address: url.address, is_learner: *is_learner })
     };
-    let foreign = ForeignData {
-        origin: ForeignOrigin { cluster_id: data.cluster_id, restored },
+    let foreign = EtcdDataDir {
+        origin: EtcdOrigin { cluster_id: data.cluster_id, restored },
         member_id: data.member_id,
         position: data.database.consistent_index,
         revision: data.stored_revision,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use vaultdb_consensus::bootstrap::facts::{ForeignData, ForeignMember};
+use vaultdb_consensus::bootstrap::facts::{EtcdDataDir, EtcdDirMember};
 use vaultdb_consensus::transport::rehearse_call;
 use vaultdb_tls::Side;
 
@@ -14,7 +14,7 @@ use crate::etcd_mode::EtcdSetup;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn check_peers(report: &Report, setup: &EtcdSetup, data: &ForeignData) {
+pub async fn check_peers(report: &Report, setup: &EtcdSetup, data: &EtcdDataDir) {
     // A sole member never uses its certificate for peers.
     if data.members.len() == 1 {
         return;
@@ -22,7 +22,7 @@ pub async fn check_peers(report: &Report, setup: &EtcdSetup, data: &ForeignData)
     if setup.forces_new_cluster {
         report.refused("flag --force-new-cluster would split this member from the others: remove it");
     }
-    let check = async |member: &ForeignMember| match member.id == data.member_id {
+    let check = async |member: &EtcdDirMember| match member.id == data.member_id {
         true => check_own_certificate(report, setup, &member.address).await,
         false => call(report, setup, member).await,
     };
@@ -37,7 +37,7 @@ async fn check_own_certificate(report: &Report, setup: &EtcdSetup, address: &str
     }
 }
 
-async fn call(report: &Report, setup: &EtcdSetup, member: &ForeignMember) {
+async fn call(report: &Report, setup: &EtcdSetup, member: &EtcdDirMember) {
     let name = format!("member {:x} at {}", member.id, member.address);
     let called = timeout(CALL_TIMEOUT, rehearse_call(setup.peer_certificate.as_ref(), &member.address)).await;
     match called.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {

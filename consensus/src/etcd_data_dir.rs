@@ -5,28 +5,28 @@ use vaultdb_kv::member::decode_node_name;
 use vaultdb_kv::Revision;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ForeignData {
-    pub origin: ForeignOrigin,
+pub struct EtcdDataDir {
+    pub origin: EtcdOrigin,
     /// etcd's id of the member whose directory this is.
     pub member_id: u64,
     /// The last index of etcd's log that the data contain.
     pub position: u64,
     pub revision: Revision,
-    pub members: Vec<ForeignMember>,
+    pub members: Vec<EtcdDirMember>,
     /// The term and the index of the last entry of etcd's log, if they are known. Revocations of leases may follow `position`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_end: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ForeignOrigin {
+pub struct EtcdOrigin {
     pub cluster_id: u64,
     /// The hash of data that were restored and have not run since. A restore can repeat all of etcd's ids, and resets the position.
     pub restored: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ForeignMember {
+pub struct EtcdDirMember {
     pub id: u64,
     /// The name of the node that takes its place.
     #[serde(deserialize_with = "decode_node_name")]
@@ -35,8 +35,8 @@ pub struct ForeignMember {
     pub is_learner: bool,
 }
 
-impl ForeignData {
-    pub(crate) fn voters(&self) -> impl Iterator<Item = &ForeignMember> {
+impl EtcdDataDir {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &EtcdDirMember> {
         self.members.iter().filter(|member| !member.is_learner)
     }
 
