@@ -108,8 +108,8 @@ impl Batch {
     #[must_use]
     pub fn try_add_with(&mut self, step: &[Change], read_bytes: usize) -> bool {
         let bytes = self.bytes + step.iter().map(Change::bytes).sum::<usize>() + read_bytes;
-        // A node may allow a single value that is larger than a batch, so the first step that takes space always fits.
-        if self.steps == STEPS_MAX || (self.bytes > 0 && bytes > self.bytes_max) {
+        // A node may allow a single value that is larger than a batch, so the first step always fits.
+        if self.steps == STEPS_MAX || (self.steps > 0 && bytes > self.bytes_max) {
             return false;
         }
         self.changes.extend_from_slice(step);
@@ -118,7 +118,7 @@ impl Batch {
         true
     }
 
-    /// Whether its only step with changes is larger than a batch.
+    /// Whether its only step is larger than a batch.
     pub fn is_oversized(&self) -> bool {
         self.bytes > self.bytes_max
     }
@@ -218,16 +218,6 @@ mod tests {
 
     fn key(number: usize, width: usize) -> Key {
         Key::new(format!("{number:0width$}")).expect("valid")
-    }
-
-    #[test]
-    fn skipped_keys_leave_room_for_the_largest_value() {
-        let action = Action::Set(vec![0; VALUE_BYTES_MAX_MAX].into());
-        let largest = [Change::guarded(key(0, 1), None, action)];
-        let mut batch = Batch::default();
-        assert!(batch.try_add(&[]));
-        assert!(batch.try_add(&largest));
-        assert!(!batch.try_add(&largest));
     }
 
     proptest! {

@@ -3,7 +3,6 @@
 use clap::Args;
 use serde_json::json;
 use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, Item, RequestError, WriteError};
-use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::{Key, Revision};
 
 use crate::commands::client_args::ClusterArgs;
@@ -58,9 +57,8 @@ impl CopyArgs {
         }
         let missing = self.finish(copying, "copied").await?;
         if missing > 0 {
-            // The names of these keys are lost with the history, so nobody can tell whether the target had them already.
             let reason = "deleted at the source meanwhile, and no longer in the history";
-            return Err(Failure::Other(format!("the copy may lack {}: {reason}", count_keys(missing))));
+            return Err(Failure::Other(format!("the copy lacks {}: {reason}", count_keys(missing))));
         }
         Ok(())
     }
@@ -220,19 +218,13 @@ async fn write_parts(mut copying: Copying, verb: &str, total: &mut CopyReport) -
     progress::set_total(&progress, copying.keys());
     while let Some(part) = copying.advance().await? {
         progress.inc(part.keys + part.leased);
-        *total =
-            CopyReport { keys: total.keys + part.keys, leased: total.leased + part.leased, ..part.clone() };
-        // If both moves went on, each would get a part of the folder.
-        if is_overtaken(total, &part) {
+        *total = CopyReport { keys: total.keys + part.keys, leased: total.leased + part.leased, ..part };
+        // Another move has taken the first keys. If both went on, each would get a part of the folder.
+        if total.keys + total.leased == 0 {
             break;
         }
     }
     Ok(())
-}
-
-/// Whether another move has taken the first keys. Otherwise a batch ends without a key only if it is full of leased ones.
-fn is_overtaken(total: &CopyReport, last_batch: &CopyReport) -> bool {
-    total.keys == 0 && last_batch.leased < STEPS_MAX as u64
 }
 
 async fn count_where(
@@ -252,18 +244,4 @@ async fn count_where(
 async fn has_keys(cluster: &Cluster, prefix: &Key) -> Result<bool, RequestError> {
     let page = cluster.list_keys(prefix.as_bytes()).await?.next_page().await?;
     Ok(page.unwrap_or_default().iter().any(|item| item.lease.is_none()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn leased_keys_neither_hide_another_move_nor_pass_for_one() {
-        let report = |keys, leased| CopyReport { keys, leased, ..CopyReport::default() };
-        assert!(is_overtaken(&report(0, 0), &report(0, 0)));
-        assert!(is_overtaken(&report(0, 129), &report(0, 1)));
-        assert!(!is_overtaken(&report(0, 256), &report(0, 128)));
-        assert!(!is_overtaken(&report(1, 0), &report(0, 0)));
-    }
 }

@@ -84,7 +84,7 @@ fn disturbed(verb: &str, other_command: &str) -> Output {
 fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
     let output = disturbed("cp", "del --prefix a/n9");
     assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("the copy may lack 1111 keys"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("the copy lacks 1111 keys"), "{output:?}");
 }
 
 #[test]
