@@ -63,6 +63,8 @@ ETCD = Suite(
         "integration/cluster_direct.go": [CONNECT],
         "integration/testing.go": [CONNECT],
         "integration/lazy_cluster.go": [replace(r"\.URL\(\)", ".GRPCURL()")],
+        # The check for leaked goroutines ignores Go's cleanup of cached certificates, but knows only its former name.
+        "../client/pkg/testutil/leak.go": [replace(r"\(\*certCache\)\.evict", "(*weakCertCache).newCert.func1")],
         # These tests call etcd's server, or depend on its database file.
         "integration/v3_leadership_test.go": [
             drop(r"TestMoveLeader|TestTransferLeadershipWithLearner|\w+FirstCommitNotification"),
