@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, Notify};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{sleep, sleep_until, timeout_at};
 use vaultdb_consensus::tasks::spawn_local;
 use vaultdb_kv::WriteError;
 
@@ -59,6 +59,11 @@ impl WriteBatcher {
         let leader = self.state.known_leader();
         let _timer = stopwatch::time_with(|| self.explain_wait(&write, log_index.get(), leader));
         match timeout_at(deadline.into(), self.submit(write.clone())).await {
+            // The dispatcher stops its attempts a little early. etcd's clients expect a write without a leader to time out.
+            Ok(Ok(Err(WriteError::NoLeader))) => {
+                sleep_until(deadline.into()).await;
+                Err(WriteError::NoLeader)
+            }
             Ok(Ok(result)) => result.inspect(|committed| log_index.set(Some(committed.log_id.index))),
             // The dispatcher dropped the write without an answer.
             Ok(Err(_)) => Err(match ticket.give_up() {

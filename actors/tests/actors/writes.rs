@@ -142,6 +142,16 @@ async fn an_unknown_write_is_never_repeated() {
     assert_eq!(node.fake.commands_sent(), 2);
 }
 
+/// The etcd port turns the error into a timeout only if the deadline has passed.
+#[actix::test]
+async fn a_write_that_its_leader_keeps_refusing_does_not_fail_before_its_deadline() {
+    let node = TestNode::start(options()).await;
+    node.fake.react(None, Reaction::Refuse(ProposeError::NotLeader));
+    let deadline = within(1_000);
+    assert!(node.worker.submit(set("a"), deadline).await.is_err());
+    assert!(within(0) >= deadline);
+}
+
 /// At the deadline, a write is reported as not applied if there was no leader, or every attempt was refused.
 #[actix::test]
 async fn expired_writes_that_were_not_accepted_are_not_applied() {
