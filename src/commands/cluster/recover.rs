@@ -58,9 +58,9 @@ impl RecoverArgs {
             // Taking the lock would create it.
             return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
         }
-        let of_etcd_mode = find_data(&config.data_dir).filter(|found| *found != config.data_dir);
-        let next_steps = if of_etcd_mode.is_some() { NEXT_STEPS_IN_ETCD_MODE } else { NEXT_STEPS };
-        config.data_dir = of_etcd_mode.unwrap_or(config.data_dir);
+        let etcd_mode_dir = find_data(&config.data_dir).filter(|found| *found != config.data_dir);
+        let next_steps = if etcd_mode_dir.is_some() { NEXT_STEPS_IN_ETCD_MODE } else { NEXT_STEPS };
+        config.data_dir = etcd_mode_dir.unwrap_or(config.data_dir);
         let shares = Memory::of(&config)?.shares;
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
         let store = store_options(&shares);

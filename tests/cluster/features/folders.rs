@@ -63,40 +63,55 @@ fn of_two_moves_of_one_folder_at_most_one_succeeds() {
     assert_eq!(all.keys().filter(|key| !key.starts_with("a/")).count(), 5 * COUNTERS);
 }
 
-/// Pauses `cp` or `mv` of a large folder after its first batch, runs another command, and compacts the history.
-fn disturbed(verb: &str, other_command: &str) -> Output {
+/// Pauses `cp` or `mv` of a large folder after its first batch, runs other commands, and compacts the history.
+fn disturbed(setup: &[&str], verb: &str, other_commands: &[&str]) -> Output {
     let cluster =
         Cluster::start_plan(&Plan { flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(1) });
     import(&cluster, "--flatten --add-prefix a/", &zeros(20 * COUNTERS));
     output_of(&cluster, "put a/running 1 --ttl 1h");
+    for command in setup {
+        output_of(&cluster, command);
+    }
     cluster.inject(0, &json!({"kind": "fsync_delay", "delay": "300ms", "duration": "5m"}));
     let paused = client(&cluster, &[verb, "--prefix", "a/", "b/"]).stderr(Stdio::piped()).spawn().unwrap();
     eventually("the first part is written", FORM_LIMIT, || cluster.must_get(0, "b/n0").ok_or(String::new()));
     kill_process(Pid::from_child(&paused), Signal::STOP).unwrap();
     cluster.ask(0, &Request::delete("/v1/faults"));
-    output_of(&cluster, other_command);
+    for command in other_commands {
+        output_of(&cluster, command);
+    }
     output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
     kill_process(Pid::from_child(&paused), Signal::CONT).unwrap();
     paused.wait_with_output().unwrap()
 }
 
-#[test]
-fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
-    let output = disturbed("cp", "del --prefix a/n9");
-    assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("the copy lacks 1111 keys"), "{output:?}");
+#[track_caller]
+fn assert_ended(output: &Output, code: i32, message: &str) {
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
 }
 
 #[test]
-fn a_move_fails_only_if_its_target_lacks_keys() {
-    for (other_command, code, message) in [
-        ("mv --prefix a/n99 c/n99", 1, "the target may lack 111 keys"),
-        ("mv --prefix a/n99 b/n99", 0, "skipped 111 keys"),
-        ("del a/running", 0, "skipped 1 key"),
-    ] {
-        let output = disturbed("mv", other_command);
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
+    let output = disturbed(&[], "cp", &["del --prefix a/n9", "del a/running"]);
+    assert_ended(&output, 1, "the target may lack 1111 keys");
+}
+
+#[test]
+fn a_split_move_fails_although_other_keys_reach_its_target() {
+    let output = disturbed(&[], "mv", &["mv --prefix a/n99 c/n99", "cp --prefix c/ b/other/"]);
+    assert_ended(&output, 1, "the target may lack 111 keys");
+}
+
+#[test]
+fn a_move_succeeds_if_another_one_takes_keys_to_the_same_target() {
+    assert_ended(&disturbed(&[], "mv", &["mv --prefix a/n99 b/n99"]), 0, "skipped 111 keys");
+}
+
+#[test]
+fn the_end_of_a_leased_key_fails_no_resumed_copy_or_move() {
+    for verb in ["cp", "mv"] {
+        assert_ended(&disturbed(&["cp a/n5 b/n5"], verb, &["del a/running"]), 0, "skipped 1 key");
     }
 }
 

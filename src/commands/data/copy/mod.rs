@@ -1,10 +1,13 @@
-//! `vaultdb cp` and `vaultdb mv`. The node plans each part; this asks for one after the other.
+//! `vaultdb cp` and `vaultdb mv`. The node plans each batch, and the command asks for one after the other.
+
+mod inventory;
 
 use clap::Args;
 use serde_json::json;
-use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, Item, RequestError, WriteError};
-use vaultdb_kv::{Key, Revision};
+use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
+use vaultdb_kv::Key;
 
+use self::inventory::Inventory;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
 use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
@@ -41,13 +44,6 @@ pub struct CopyArgs {
     pub cluster: ClusterArgs,
 }
 
-/// What the target must hold after the move of a folder.
-struct Expected {
-    /// Keys with a lease do not count.
-    keys: u64,
-    written_after: Revision,
-}
-
 impl CopyArgs {
     pub async fn copy(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.copy(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
@@ -55,12 +51,7 @@ impl CopyArgs {
         if self.dry_run {
             return self.preview(cluster, "copied").await;
         }
-        let missing = self.finish(copying, "copied").await?;
-        if missing > 0 {
-            let reason = "deleted at the source meanwhile, and no longer in the history";
-            return Err(Failure::Other(format!("the copy lacks {}: {reason}", count_keys(missing))));
-        }
-        Ok(())
+        self.transfer(cluster, copying, "copied").await
     }
 
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
@@ -69,35 +60,35 @@ impl CopyArgs {
         if self.dry_run {
             return self.preview(cluster, "moved").await;
         }
-        if !self.prefix {
-            return self.finish(copying, "moved").await.map(drop);
-        }
-        let expected = self.expectation(cluster, &copying).await;
-        let missing = self.finish(copying, "moved").await?;
+        self.transfer(cluster, copying, "moved").await?;
         // The move is done, so a failure of this read is none of the command.
-        if has_keys(cluster, &self.source).await.unwrap_or(false) {
+        if self.prefix && has_keys(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
         }
-        if missing == 0 {
-            return Ok(());
-        }
-        let gone = format!("{}: moved by another client, deleted or expired meanwhile", count_keys(missing));
-        // The missing keys may have had leases, or another client may have moved them to the same target.
-        let is_new = |item: &Item| item.lease.is_none() && item.revision > expected.written_after;
-        if count_where(cluster, &self.target, is_new).await.is_ok_and(|arrived| arrived >= expected.keys) {
-            remark(&format!("skipped {gone}"));
-            return Ok(());
-        }
-        Err(Failure::Other(format!("the target may lack {gone}")))
+        Ok(())
     }
 
-    /// Counts the leased keys now, because the move may push its first revision out of the history.
-    async fn expectation(&self, cluster: &Cluster, copying: &Copying) -> Expected {
-        let began_at = copying.revision();
-        let was_leased = |item: &Item| item.lease.is_some() && item.revision <= began_at;
-        // Without this count, the check of the target is only stricter.
-        let leased = count_where(cluster, &self.source, was_leased).await.unwrap_or(0);
-        Expected { keys: copying.keys().saturating_sub(leased), written_after: began_at }
+    /// Writes all batches. Fails if keys were gone before their turn, unless the target is complete without them.
+    async fn transfer(&self, cluster: &Cluster, copying: Copying, verb: &str) -> Result<(), Failure> {
+        if !self.prefix {
+            return self.write(copying, verb).await.map(drop);
+        }
+        let expected = copying.keys();
+        let inventory = Inventory::take(cluster, &self.source, &copying).await;
+        let total = self.write(copying, verb).await?;
+        let gone = expected.saturating_sub(total.keys + total.leased);
+        if gone == 0 {
+            return Ok(());
+        }
+        // These keys may have had leases, or another client may have moved them to the same target.
+        let checked = async { inventory?.count_lacking(cluster, &self.target, total.keys).await };
+        let lacking = checked.await.map_or(gone, |lacking| lacking.min(gone));
+        let reason = "moved by another client, deleted or expired meanwhile";
+        if lacking > 0 {
+            return Err(Failure::Other(format!("the target may lack {}: {reason}", count_keys(lacking))));
+        }
+        remark(&format!("skipped {}: {reason}", count_keys(gone)));
+        Ok(())
     }
 
     fn options(&self) -> CopyOptions {
@@ -121,11 +112,10 @@ impl CopyArgs {
         Ok(copying)
     }
 
-    /// Returns how many keys of the source had gone before their turn.
-    async fn finish(&self, copying: Copying, verb: &str) -> Result<u64, Failure> {
-        let expected = copying.keys();
+    /// Writes all batches, and prints and returns the sum of their reports.
+    async fn write(&self, copying: Copying, verb: &str) -> Result<CopyReport, Failure> {
         let mut total = CopyReport::default();
-        write_parts(copying, verb, &mut total).await.map_err(|error| match total.keys {
+        write_batches(copying, verb, &mut total).await.map_err(|error| match total.keys {
             0 => self.explain(error),
             keys => Failure::Other(format!(
                 "{verb} {}, but the next batch failed: {error}. To go on, run the command again",
@@ -133,13 +123,13 @@ impl CopyArgs {
             )),
         })?;
         let CopyReport { keys, leased, revision, complete, .. } = total;
-        // `write_parts` stops early if it finds none of the first keys.
+        // `write_batches` stops early if it finds none of the first keys.
         if !complete {
             return Err(Failure::Other(format!(
                 "nothing was {verb}, because another client is changing this folder: wait for it, and run the command again"
             )));
         }
-        // Another move has taken the keys of all parts first.
+        // Another move has taken the keys of all batches first.
         if keys + leased == 0 {
             return Err(Failure::KeyNotFound(show_key(self.source.as_bytes())));
         }
@@ -152,7 +142,7 @@ impl CopyArgs {
         }
         let text = format!("{verb} {} at revision {revision}", count_keys(keys));
         self.cluster.output.print(&text, &json!({ "keys": keys, "leased": leased, "revision": revision }))?;
-        Ok(expected.saturating_sub(keys + leased))
+        Ok(total)
     }
 
     fn explain(&self, error: WriteError) -> Failure {
@@ -213,31 +203,18 @@ fn name_warning(source: &[u8], target: &[u8], is_prefix: bool) -> Option<String>
     Some(format!("{effect}: you may mean {}", meant.map(|name| shell_word(&name)).join(" ")))
 }
 
-async fn write_parts(mut copying: Copying, verb: &str, total: &mut CopyReport) -> Result<(), WriteError> {
+async fn write_batches(mut copying: Copying, verb: &str, total: &mut CopyReport) -> Result<(), WriteError> {
     let progress = progress::of_keys(verb);
     progress::set_total(&progress, copying.keys());
-    while let Some(part) = copying.advance().await? {
-        progress.inc(part.keys + part.leased);
-        *total = CopyReport { keys: total.keys + part.keys, leased: total.leased + part.leased, ..part };
+    while let Some(batch) = copying.advance().await? {
+        progress.inc(batch.keys + batch.leased);
+        *total = CopyReport { keys: total.keys + batch.keys, leased: total.leased + batch.leased, ..batch };
         // Another move has taken the first keys. If both went on, each would get a part of the folder.
         if total.keys + total.leased == 0 {
             break;
         }
     }
     Ok(())
-}
-
-async fn count_where(
-    cluster: &Cluster,
-    prefix: &Key,
-    counts: impl Fn(&Item) -> bool,
-) -> Result<u64, RequestError> {
-    let mut listing = cluster.list_keys(prefix.as_bytes()).await?;
-    let mut count = 0;
-    while let Some(items) = listing.next_page().await? {
-        count += items.iter().filter(|item| counts(item)).count() as u64;
-    }
-    Ok(count)
 }
 
 /// Whether the first page of a prefix has a key without a lease.
