@@ -74,6 +74,8 @@ ETCD = Suite(
         "integration/v3_grpc_test.go": [drop("TestV3StorageQuotaAPI")],
         "integration/v3_lease_test.go": [drop("TestV3LeaseCheckpoint")],
         "integration/clientv3/maintenance_test.go": [drop("TestMaintenanceSnapshotErrorInflight")],
+        # These tests expect a certain division of events into messages, which the API does not promise.
+        "integration/v3_watch_restore_test.go": [replace(r"(cerr :=) wStream\.Recv\(\)", r"\1 receiveRevisions(wStream, 5, 16)")],
         "integration/clientv3/watch_test.go": [
             inside("testWatchMultiWatcher", replace(r"\S+\.Watch\(.*", r"integration.OneEventPerMessage(\g<0>)"))
         ],

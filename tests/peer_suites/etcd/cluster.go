@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/testutil"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
@@ -225,4 +226,24 @@ func OneEventPerMessage(messages clientv3.WatchChan) clientv3.WatchChan {
 		}
 	}()
 	return single
+}
+
+// receiveRevisions joins the messages that bring these revisions, each of which must have one event.
+// A follower sends the events of a snapshot at once, and those of the log behind it as it applies them.
+func receiveRevisions(stream pb.Watch_WatchClient, first, last int64) (*pb.WatchResponse, error) {
+	joined := &pb.WatchResponse{}
+	for next := first; next <= last; {
+		message, err := stream.Recv()
+		if err != nil {
+			return nil, err
+		}
+		for _, event := range message.Events {
+			if event.Kv.ModRevision != next {
+				return nil, fmt.Errorf("expected revision %d, got %v", next, event)
+			}
+			next++
+		}
+		joined.Events = append(joined.Events, message.Events...)
+	}
+	return joined, nil
 }
