@@ -128,9 +128,10 @@ def judge(name, found, highest, after, normal, args):
     for probe in found[:2]:
         if probe.failure or probe.worst > args.answer:
             wrong.append(f"{probe.name} took {probe.cell()} ms")
-    # The others may be refused, but not because of slow clients.
-    if name == KINDS[-1][0]:
-        wrong += [f"{probe.name} failed: {probe.failure}" for probe in found[2:] if probe.failure]
+    # A backup must always begin. A large write may be refused, but not because of slow clients.
+    write, backup = found[2:]
+    required = [write, backup] if name == KINDS[-1][0] else [backup]
+    wrong += [f"{probe.name} failed: {probe.failure}" for probe in required if probe.failure]
     if highest > RESIDENT_MIB_MAX:
         wrong.append(f"memory rose to {highest:.0f} MiB")
     if after > normal:

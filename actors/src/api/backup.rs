@@ -19,6 +19,7 @@ use vaultdb_storage::LogId;
 use crate::api::page_stream::PageStream;
 use crate::api::transactions::read_history;
 use crate::api::{leases, quotas};
+use crate::fairness::Flow;
 use crate::handle::WorkerHandle;
 use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED};
 
@@ -58,7 +59,9 @@ impl Backup {
             PageStream { query: ListQuery::default(), items_max: None, streams_max, encode: encode_record };
         // A standby can be backed up without its source.
         worker.freshen_locally(freshness, deadline).await?;
-        let (listing, first) = keys.begin(worker, Consistency::Stale.into(), deadline).await?;
+        // The first page is the node's own work. Otherwise it would wait for a scan of every other connection of the same caller.
+        let first_page = Flow::default().run(keys.begin(worker, Consistency::Stale.into(), deadline));
+        let (listing, first) = first_page.await?;
         let (revision, created_ms) = (listing.revision(), unix_ms());
         let status = worker.status().await;
         let cluster = status.cluster.ok_or(ReadError::Unavailable)?;
