@@ -104,6 +104,17 @@ fn a_split_move_fails_although_other_keys_reach_its_target() {
 }
 
 #[test]
+fn a_key_that_loses_its_lease_does_not_make_up_for_a_deleted_one() {
+    let output = disturbed(&["cp a/n999 b/n999"], "mv", &["put a/running 2", "del a/n999"]);
+    assert_ended(&output, 1, "the target may lack 1 key");
+}
+
+#[test]
+fn a_copy_does_not_count_the_value_of_another_client() {
+    assert_ended(&disturbed(&[], "cp", &["del a/n999", "put b/n999 other"]), 1, "the target may lack 1 key");
+}
+
+#[test]
 fn a_move_succeeds_if_another_one_takes_keys_to_the_same_target() {
     assert_ended(&disturbed(&[], "mv", &["mv --prefix a/n99 b/n99"]), 0, "skipped 111 keys");
 }

@@ -2,21 +2,24 @@
 //!
 //! The cluster cannot always tell that afterwards, because the batches may push their first revision out of the history.
 
+use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
 use vaultdb_client::{Cluster, Copying, Item, RequestError};
 use vaultdb_kv::{Key, Revision};
 
-/// This many hashes take 64 MiB. The further keys of a larger folder count as lacking.
-const NAMES_MAX: usize = 1 << 23;
+use super::Verb;
 
-/// The keys that the target must get. A key that had a lease at the start is not among them.
+/// This many names take about 70 MiB. Without the further ones, the check of a larger folder is only stricter.
+const NAMES_MAX: usize = 3_000_000;
+
 pub(super) struct Inventory {
-    keys: u64,
+    /// The target must get this many keys: all that had no lease at the start.
+    required: u64,
     began_at: Revision,
     hasher: RandomState,
-    /// These are the sorted hashes of the names within the folder.
-    names: Vec<u64>,
+    /// Maps the hash of each name within the folder to whether that key had a lease.
+    was_leased: HashMap<u64, bool>,
 }
 
 impl Inventory {
@@ -27,42 +30,45 @@ impl Inventory {
     ) -> Result<Self, RequestError> {
         let began_at = copying.revision();
         let hasher = RandomState::new();
-        let mut names = Vec::new();
-        let mut leased = 0;
+        let mut was_leased = HashMap::new();
         for_each_key(&cluster.at(began_at), source, |name, item| {
-            if item.lease.is_some() {
-                leased += 1;
-            } else if names.len() < NAMES_MAX {
-                names.push(hasher.hash_one(name));
+            if was_leased.len() < NAMES_MAX {
+                was_leased.insert(hasher.hash_one(name), item.lease.is_some());
             }
         })
         .await?;
-        names.sort_unstable();
-        // The node has counted the keys just before this revision. Another move may have taken some in between.
-        let keys = copying.keys().saturating_sub(leased);
-        Ok(Self { keys, began_at, hasher, names })
+        let leased = was_leased.values().filter(|is_leased| **is_leased).count() as u64;
+        // The total is the node's, because the listing is a moment later, when another move may have taken keys already.
+        let required = copying.keys().saturating_sub(leased);
+        Ok(Self { required, began_at, hasher, was_leased })
     }
 
-    /// `transferred` is the number of keys that this command has copied or moved itself.
+    /// Returns how many keys the target may lack, after this command has copied or moved `transferred` keys.
     pub(super) async fn count_lacking(
         &self,
         cluster: &Cluster,
         target: &Key,
+        verb: Verb,
         transferred: u64,
     ) -> Result<u64, RequestError> {
-        // A key that was at the target before has the right value only if a batch has compared it.
-        let were_all_compared = transferred >= self.keys;
-        let mut arrived = 0;
+        let mut delivered = transferred;
+        let mut written_since = 0;
         for_each_key(cluster, target, |name, item| {
-            let is_current = were_all_compared || item.revision > self.began_at;
-            arrived += u64::from(is_current && item.lease.is_none() && self.has(name));
+            match self.was_leased.get(&self.hasher.hash_one(name)) {
+                _ if item.lease.is_some() => {}
+                // A key that has lost its lease is transferred, too. It must not make up for a required one.
+                Some(true) => delivered = delivered.saturating_sub(1),
+                Some(false) => written_since += u64::from(item.revision > self.began_at),
+                None => {}
+            }
         })
         .await?;
-        Ok(self.keys.saturating_sub(arrived))
-    }
-
-    fn has(&self, name: &[u8]) -> bool {
-        self.names.binary_search(&self.hasher.hash_one(name)).is_ok()
+        let arrived = match verb {
+            Verb::Copied => delivered,
+            // A move promises only the latest values, so another client may have done a part of it.
+            Verb::Moved => delivered.max(written_since),
+        };
+        Ok(self.required.saturating_sub(arrived))
     }
 }
 

@@ -2,6 +2,8 @@
 
 mod inventory;
 
+use std::fmt;
+
 use clap::Args;
 use serde_json::json;
 use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
@@ -44,23 +46,38 @@ pub struct CopyArgs {
     pub cluster: ClusterArgs,
 }
 
+#[derive(Clone, Copy)]
+enum Verb {
+    Copied,
+    Moved,
+}
+
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Copied => "copied",
+            Self::Moved => "moved",
+        })
+    }
+}
+
 impl CopyArgs {
     pub async fn copy(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.copy(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
         let copying = self.confirm(cluster, begun).await?;
         if self.dry_run {
-            return self.preview(cluster, "copied").await;
+            return self.preview(cluster, Verb::Copied).await;
         }
-        self.transfer(cluster, copying, "copied").await
+        self.transfer(cluster, copying, Verb::Copied).await
     }
 
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.move_keys(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
         let copying = self.confirm(cluster, begun).await?;
         if self.dry_run {
-            return self.preview(cluster, "moved").await;
+            return self.preview(cluster, Verb::Moved).await;
         }
-        self.transfer(cluster, copying, "moved").await?;
+        self.transfer(cluster, copying, Verb::Moved).await?;
         // The move is done, so a failure of this read is none of the command.
         if self.prefix && has_keys(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
@@ -69,7 +86,7 @@ impl CopyArgs {
     }
 
     /// Writes all batches. Fails if keys were gone before their turn, unless the target is complete without them.
-    async fn transfer(&self, cluster: &Cluster, copying: Copying, verb: &str) -> Result<(), Failure> {
+    async fn transfer(&self, cluster: &Cluster, copying: Copying, verb: Verb) -> Result<(), Failure> {
         if !self.prefix {
             return self.write(copying, verb).await.map(drop);
         }
@@ -81,8 +98,9 @@ impl CopyArgs {
             return Ok(());
         }
         // These keys may have had leases, or another client may have moved them to the same target.
-        let checked = async { inventory?.count_lacking(cluster, &self.target, total.keys).await };
-        let lacking = checked.await.map_or(gone, |lacking| lacking.min(gone));
+        let checked = async { inventory?.count_lacking(cluster, &self.target, verb, total.keys).await };
+        // If a listing has failed, any of them may be lacking.
+        let lacking = checked.await.unwrap_or(gone);
         let reason = "moved by another client, deleted or expired meanwhile";
         if lacking > 0 {
             return Err(Failure::Other(format!("the target may lack {}: {reason}", count_keys(lacking))));
@@ -113,7 +131,7 @@ impl CopyArgs {
     }
 
     /// Writes all batches, and prints and returns the sum of their reports.
-    async fn write(&self, copying: Copying, verb: &str) -> Result<CopyReport, Failure> {
+    async fn write(&self, copying: Copying, verb: Verb) -> Result<CopyReport, Failure> {
         let mut total = CopyReport::default();
         write_batches(copying, verb, &mut total).await.map_err(|error| match total.keys {
             0 => self.explain(error),
@@ -155,7 +173,7 @@ impl CopyArgs {
         }
     }
 
-    async fn preview(&self, cluster: &Cluster, verb: &str) -> Result<(), Failure> {
+    async fn preview(&self, cluster: &Cluster, verb: Verb) -> Result<(), Failure> {
         let source = self.source.as_bytes();
         let output = self.cluster.output;
         let mut keys = 0;
@@ -203,8 +221,8 @@ fn name_warning(source: &[u8], target: &[u8], is_prefix: bool) -> Option<String>
     Some(format!("{effect}: you may mean {}", meant.map(|name| shell_word(&name)).join(" ")))
 }
 
-async fn write_batches(mut copying: Copying, verb: &str, total: &mut CopyReport) -> Result<(), WriteError> {
-    let progress = progress::of_keys(verb);
+async fn write_batches(mut copying: Copying, verb: Verb, total: &mut CopyReport) -> Result<(), WriteError> {
+    let progress = progress::of_keys(&verb.to_string());
     progress::set_total(&progress, copying.keys());
     while let Some(batch) = copying.advance().await? {
         progress.inc(batch.keys + batch.leased);
