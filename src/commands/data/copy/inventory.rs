@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-use vaultdb_client::{Cluster, Copying, Item, RequestError};
+use vaultdb_client::{Cluster, Item, Listing, RequestError};
 use vaultdb_kv::{Key, Revision};
 
 use super::Verb;
@@ -23,23 +23,24 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
+    /// The node has counted `keys` at the source at the revision `began_at`. The listing must have begun before the first batch.
     pub(super) async fn take(
-        cluster: &Cluster,
+        listing: Listing,
         source: &Key,
-        copying: &Copying,
+        keys: u64,
+        began_at: Revision,
     ) -> Result<Self, RequestError> {
-        let began_at = copying.revision();
         let hasher = RandomState::new();
         let mut was_leased = HashMap::new();
-        for_each_key(&cluster.at(began_at), source, |name, item| {
-            if was_leased.len() < NAMES_MAX {
+        for_each_key(listing, source, |name, item| {
+            if item.revision <= began_at && was_leased.len() < NAMES_MAX {
                 was_leased.insert(hasher.hash_one(name), item.lease.is_some());
             }
         })
         .await?;
         let leased = was_leased.values().filter(|is_leased| **is_leased).count() as u64;
         // The total is the node's, because the listing is a moment later, when another move may have taken keys already.
-        let required = copying.keys().saturating_sub(leased);
+        let required = keys.saturating_sub(leased);
         Ok(Self { required, began_at, hasher, was_leased })
     }
 
@@ -51,22 +52,23 @@ impl Inventory {
         verb: Verb,
         transferred: u64,
     ) -> Result<u64, RequestError> {
-        let mut delivered = transferred;
-        let mut written_since = 0;
-        for_each_key(cluster, target, |name, item| {
+        let mut by_this_command = transferred;
+        let mut by_any_client = 0;
+        let listing = cluster.list_keys(target.as_bytes()).await?;
+        for_each_key(listing, target, |name, item| {
             match self.was_leased.get(&self.hasher.hash_one(name)) {
                 _ if item.lease.is_some() => {}
                 // A key that has lost its lease is transferred, too. It must not make up for a required one.
-                Some(true) => delivered = delivered.saturating_sub(1),
-                Some(false) => written_since += u64::from(item.revision > self.began_at),
+                Some(true) => by_this_command = by_this_command.saturating_sub(1),
+                Some(false) => by_any_client += u64::from(item.revision > self.began_at),
                 None => {}
             }
         })
         .await?;
         let arrived = match verb {
-            Verb::Copied => delivered,
+            Verb::Copied => by_this_command,
             // A move promises only the latest values, so another client may have done a part of it.
-            Verb::Moved => delivered.max(written_since),
+            Verb::Moved => by_this_command.max(by_any_client),
         };
         Ok(self.required.saturating_sub(arrived))
     }
@@ -74,12 +76,11 @@ impl Inventory {
 
 /// Calls `visit` with each key of a folder and its name within that folder.
 async fn for_each_key(
-    cluster: &Cluster,
+    mut listing: Listing,
     folder: &Key,
     mut visit: impl FnMut(&[u8], &Item),
 ) -> Result<(), RequestError> {
     let prefix = folder.as_bytes();
-    let mut listing = cluster.list_keys(prefix).await?;
     while let Some(items) = listing.next_page().await? {
         for item in &items {
             visit(&item.key[prefix.len()..], item);

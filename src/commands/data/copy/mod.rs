@@ -91,8 +91,12 @@ impl CopyArgs {
             return self.write(copying, verb).await.map(drop);
         }
         let expected = copying.keys();
-        let inventory = Inventory::take(cluster, &self.source, &copying).await;
-        let total = self.write(copying, verb).await?;
+        let began_at = copying.revision();
+        let listing = cluster.list_keys(self.source.as_bytes()).await;
+        let inventory = async { Inventory::take(listing?, &self.source, expected, began_at).await };
+        // The batches do not wait for the later pages, because the first batch of a copy fails once its revision is compacted.
+        let (inventory, total) = futures::join!(inventory, self.write(copying, verb));
+        let total = total?;
         let gone = expected.saturating_sub(total.keys + total.leased);
         if gone == 0 {
             return Ok(());
