@@ -36,6 +36,11 @@ def has_withdrawn(node: Node) -> bool:
     return node.request("GET", "/v1/kv?limit=1&consistency=stale")[0] == WRONG_CLUSTER
 
 
+def waits_for_a_call(node: Node) -> bool:
+    _, text = node.readiness()
+    return "waiting for a cluster to call this node" in text
+
+
 def advises_backup_and_empty_start(node: Node) -> bool:
     status, text = node.readiness()
     return status != 200 and all(phrase in text for phrase in BACKUP_AND_EMPTY_START[node.site.mode])

@@ -48,6 +48,7 @@ class Remedies:
             self.expect_one_cluster()
             self.return_unlisted_nodes(leader)
             self.return_withdrawn_nodes(leader)
+            self.return_uncalled_nodes(leader)
             for name in sorted(self.harm.dismissed - self.harm.removed):
                 self.followed.add("replaced a node")
                 cluster.add_empty(cluster.nodes[name], leader)
@@ -120,6 +121,14 @@ class Remedies:
         for node in nodes:
             self.followed.add("saved a younger cluster")
             cluster.add_empty(node, leader)
+
+    def return_uncalled_nodes(self, leader: Node) -> None:
+        """Nobody calls a node that was removed. If it has neither data nor peers, it asks for the address of its cluster."""
+        cluster = self.cluster
+        for name in sorted(self.harm.removed_as_dead - self.harm.dismissed - cluster.views.keys()):
+            if advice.waits_for_a_call(cluster.nodes[name]):
+                self.followed.add("replaced a node")
+                cluster.add_empty(cluster.nodes[name], leader)
 
     def save_keys(self, node: Node) -> None:
         """Also restores the backup, to see which writes it has."""
