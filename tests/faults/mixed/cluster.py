@@ -126,7 +126,8 @@ class Cluster:
         if node in self.copies:
             if advice.says_it_is_a_copy(node, code):
                 self.refused_copies.add(name)
-        elif advice.says_it_was_removed(node, code):
+        # A node without data cannot know that it was removed as dead. It only finds that the cluster does not list it.
+        elif advice.says_it_was_removed(node, code) or (self.removes_dead_members and advice.says_it_is_not_listed(node, code)):
             self.accept_removal(name)
             harm.dismissed.add(name)
         elif name in harm.damaged and advice.says_it_knows_no_cluster(node, code):
