@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use vaultdb_client::{Cluster, Item, Listing, RequestError};
 use vaultdb_kv::{Key, Revision};
 
-use super::Verb;
+use super::verb::Verb;
 
 /// This many names take about 70 MiB. Without the further ones, the check of a larger folder is only stricter.
 const NAMES_MAX: usize = 3_000_000;

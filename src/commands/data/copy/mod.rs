@@ -1,8 +1,7 @@
 //! `vaultdb cp` and `vaultdb mv`. The node plans each batch, and the command asks for one after the other.
 
 mod inventory;
-
-use std::fmt;
+mod verb;
 
 use clap::Args;
 use serde_json::json;
@@ -10,6 +9,7 @@ use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, Wr
 use vaultdb_kv::Key;
 
 use self::inventory::Inventory;
+use self::verb::Verb;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
 use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
@@ -44,21 +44,6 @@ pub struct CopyArgs {
     yes: bool,
     #[command(flatten)]
     pub cluster: ClusterArgs,
-}
-
-#[derive(Clone, Copy)]
-enum Verb {
-    Copied,
-    Moved,
-}
-
-impl fmt::Display for Verb {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Copied => "copied",
-            Self::Moved => "moved",
-        })
-    }
 }
 
 impl CopyArgs {
