@@ -12,9 +12,8 @@ use vaultdb_storage::{
     StateMachine, StorageError,
 };
 
-use super::donors::{first_offer, Offer};
+use super::donors::Offer;
 use super::error::BootError;
-use super::facts::Donor;
 use super::options::BootOptions;
 use crate::api::{DataPart, Repair};
 use crate::identity::Identity;
@@ -135,20 +134,15 @@ fn repair(
     Ok((part, from.to_owned()))
 }
 
-/// Makes a fresh snapshot of a donor this node's own, from which [`heal`] then replaces the state. After the inner error, another
+/// Makes the offered snapshot this node's own, from which [`heal`] then replaces the state. After the inner error, another
 /// attempt may succeed.
 pub(super) async fn fetch_snapshot(
     options: &BootOptions,
     dir: &Path,
     need: &Need,
-    donors: &[Donor],
+    Offer { donor, connection, meta: offer }: Offer,
 ) -> Result<Result<(), CallError>, BootError> {
-    let (identity, log) = need.kept.as_ref().expect("only a node that keeps its id fetches");
-    let offered = first_offer(options, identity, donors, |applied| log.continues(applied)).await?;
-    let Offer { donor, connection, meta: offer } = match offered {
-        Ok(offer) => offer,
-        Err(error) => return Ok(Err(error)),
-    };
+    let (_, log) = need.kept.as_ref().expect("only a node that keeps its id fetches");
     let own_dir = dir.to_owned();
     let node = options.node.clone();
     let offered = offer.clone();

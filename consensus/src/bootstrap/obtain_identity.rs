@@ -16,6 +16,7 @@ use vaultdb_kv::NodeId;
 use super::decision::{decide, Proposal, Step};
 use super::directory::{damaged, examine, finish_join, record_force, Found};
 use super::discovery::{ask, Discovery};
+use super::donors::{DonorSearch, Progress};
 use super::error::BootError;
 use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, Peer};
 use super::formation::ClusterBootstrap;
@@ -118,6 +119,7 @@ struct Start<'a> {
     conflict_since: Option<Instant>,
     need: Option<Need>,
     holder: Option<Arc<Holder>>,
+    donor_search: DonorSearch,
     failed_fetches: usize,
 }
 
@@ -156,6 +158,7 @@ impl<'a> Start<'a> {
             conflict_since: None,
             need,
             holder,
+            donor_search: DonorSearch::default(),
             failed_fetches: 0,
         })
     }
@@ -277,9 +280,18 @@ impl<'a> Start<'a> {
 
     async fn fetch(&mut self, mut donors: Vec<Donor>) -> Result<Outcome, BootError> {
         let need = self.need.clone().expect("only a known need allows a fetch");
+        let (me, log) = need.kept.as_ref().expect("only a node that keeps its id fetches");
         self.take_turns(&mut donors);
         self.wait("copying the state from another member to repair this node".into());
-        match self.port.during(fetch_snapshot(self.options, self.dir()?, &need, &donors)).await? {
+        let search = self.donor_search.advance(self.options, me, &donors, |applied| log.continues(applied));
+        let fetched = match self.port.during(search).await? {
+            Progress::Offered(offer) => {
+                self.port.during(fetch_snapshot(self.options, self.dir()?, &need, offer)).await?
+            }
+            Progress::Pending => return Ok(Outcome::Waits),
+            Progress::Failed(error) => Err(error),
+        };
+        match fetched {
             Ok(()) => return Ok(Outcome::Changed),
             Err(error) => log::warn!("cannot copy the state: {error}"),
         }
@@ -330,8 +342,15 @@ impl<'a> Start<'a> {
         drop(self.take_stores().await?);
         self.take_turns(&mut donors);
         self.wait("copying the data from another member".into());
-        let copy = stage::copy(self.options, self.dir()?, member, &donors);
-        let Err(error) = self.port.during(copy).await? else { return Ok(Outcome::Changed) };
+        let search = self.donor_search.advance(self.options, &member, &donors, |_| true);
+        let copied = match self.port.during(search).await? {
+            Progress::Offered(offer) => {
+                self.port.during(stage::copy(self.options, self.dir()?, member, offer)).await?
+            }
+            Progress::Pending => return Ok(Outcome::Waits),
+            Progress::Failed(error) => Err(error),
+        };
+        let Err(error) = copied else { return Ok(Outcome::Changed) };
         log::warn!("cannot copy the data: {error} (retrying)");
         self.failed_fetches += 1;
         Ok(Outcome::Waits)

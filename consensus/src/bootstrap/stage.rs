@@ -12,9 +12,9 @@ use vaultdb_kv::{failpoint, Command, MemberAddr};
 use vaultdb_storage::{create_dir, remove, sync, LogId, Op, StateMachine, StorageError};
 
 use super::decision::Proposal;
-use super::donors::first_offer;
+use super::donors::Offer;
 use super::error::BootError;
-use super::facts::{Donor, Entry};
+use super::facts::Entry;
 use super::options::BootOptions;
 use crate::cluster_id::mark_founded;
 use crate::identity::{self, Identity, Newcomer, FIRST_NODE_ID};
@@ -83,21 +83,20 @@ fn enrolment(me: &Newcomer, Proposal { mut voters, learners }: Proposal) -> Vec<
     entries
 }
 
-/// Makes this node that member, with the state of a donor. After the inner error, another attempt may succeed.
+/// Makes this node that member, with the offered state. After the inner error, another attempt may succeed.
 pub(super) async fn copy(
     options: &BootOptions,
     data_dir: &Path,
     member: Identity,
-    donors: &[Donor],
+    offer: Offer,
 ) -> Result<Result<(), CallError>, BootError> {
     let stage = data_dir.join(STAGE);
     let store = options.node.store.clone();
     let open = move || create_dir(&stage).and_then(|()| StateMachine::open(&stage, store));
     let store = Arc::new(spawn_blocking(open).await??);
-    let fetched = match first_offer(options, &member, donors, |_| true).await? {
-        Ok(offer) => fetch_offer(&offer.connection, store.clone(), offer.meta).await,
-        Err(error) => Err(error),
-    };
+    let fetched = fetch_offer(&offer.connection, store.clone(), offer.meta).await;
+    // The donor need not keep its snapshot during the installation.
+    drop(offer.connection);
     let snapshot = match fetched {
         Ok(snapshot) => snapshot,
         Err(error) => return Ok(Err(error)),

@@ -47,6 +47,24 @@ fn a_donor_that_hangs_does_not_hold_up_a_repair() {
 }
 
 #[test]
+fn a_repair_finds_a_donor_that_starts_while_the_only_one_hangs() {
+    let (mut cluster, history) = filled(3, &[]);
+    cluster.kill9_all(&[0, 1, 2]);
+    cluster.nodes[0].env.push(("VAULT_FAILPOINT", "snapshot-offering:1".into()));
+    cluster.restart(0);
+    lose(&cluster, 2, &["snapshots", "rocksdb"]);
+    cluster.restart(2);
+    eventually("node2 asks node0 for its state", REBUILT_LIMIT, || {
+        let log = cluster.nodes[2].log_text();
+        log.contains("copying the state").then_some(()).ok_or(log)
+    });
+    cluster.restart(1);
+    assert!(wait_repaired(&mut cluster, 2).contains("from node1"));
+    cluster.wait_formed();
+    history.verify(&cluster.ports());
+}
+
+#[test]
 fn a_recovery_keeps_all_writes_beside_a_damaged_log_or_identity() {
     for (file, failpoint) in [(".seg", None), (".seg", Some("recover-salvaged:1")), ("identity.json", None)] {
         let mut cluster = Cluster::start(1);
