@@ -22,7 +22,7 @@ use vaultdb_storage::{EntryFate, LogId, Lookup};
 
 use crate::events::EventRing;
 use crate::fairness::cost::{self, KEY_COST};
-use crate::fairness::{stopwatch, Flow};
+use crate::fairness::Flow;
 use crate::fault_injection::{self, FaultError, FaultRequest};
 use crate::health_monitor::GetHealth;
 use crate::node_state::NodeState;
@@ -167,9 +167,7 @@ impl WorkerHandle {
             Some(answer) => answer?,
             None => {
                 let _timer = self.state.time_read(freshness.consistency);
-                let (answer, spent) = self.ask_store(freshness, deadline, message).await?;
-                stopwatch::add(spent);
-                answer
+                self.ask_store(freshness, deadline, message).await?.into_result()?
             }
         };
         Flow::current()
@@ -256,11 +254,7 @@ impl WorkerHandle {
                 break;
             };
             match timeout_at((deadline + ANSWER_GRACE).into(), request).await {
-                Ok(Ok(answer)) => {
-                    let (page, spent) = answer?;
-                    stopwatch::add(spent);
-                    return Ok(page);
-                }
+                Ok(Ok(answer)) => return answer.into_result(),
                 Ok(Err(_)) => {}
                 Err(_) => {
                     return Err(match scan.from {

@@ -39,8 +39,32 @@ pub(crate) struct ReadKey {
     pub flow: Flow,
     pub freshness: Freshness,
     pub deadline: Instant,
-    /// Also gets the time that the disk has taken.
-    pub reply: oneshot::Sender<Result<(ReadAnswer, Spent), ReadError>>,
+    /// Gets the outer error if the read has failed before it began.
+    pub reply: oneshot::Sender<Result<Timed<ReadAnswer>, ReadError>>,
+}
+
+/// The outcome of a read, and where its time went. The actor works in a task of its own, which the request's stopwatch does not see.
+#[derive(Debug)]
+pub(crate) struct Timed<T> {
+    result: Result<T, ReadError>,
+    spent: Spent,
+}
+
+impl<T> Timed<T> {
+    fn instantly(result: Result<T, ReadError>) -> Self {
+        Self { result, spent: Spent::default() }
+    }
+
+    async fn measure(read: impl Future<Output = Result<T, ReadError>>) -> Self {
+        let result = read.await;
+        Self { result, spent: stopwatch::take().spent }
+    }
+
+    /// Adds the times to the stopwatch of the calling request. A failed read has them, too, because they explain a timeout.
+    pub fn into_result(self) -> Result<T, ReadError> {
+        stopwatch::add(self.spent);
+        self.result
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +85,7 @@ pub(crate) struct Freshen {
 
 /// Reads one page of a listing.
 #[derive(Debug, Clone, Message)]
-#[rtype(result = "Result<((Listing, Page), Spent), ReadError>")]
+#[rtype(result = "Timed<(Listing, Page)>")]
 pub(crate) struct Scan {
     pub from: ScanFrom,
     pub flow: Flow,
@@ -173,24 +197,19 @@ impl Reader {
     fn read(&self, ReadKey { key, flow, deadline, reply, .. }: ReadKey) {
         match read_memory(&*self.replica, &key) {
             Ok((before, Lookup::Ready(found))) => {
-                reply_to(reply, Ok((read_answer(before, found), Spent::default())))
+                reply_to(reply, Ok(Timed::instantly(Ok(read_answer(before, found)))))
             }
             Ok((before, Lookup::NeedsDisk)) => {
                 let (replica, disk_reads) = (self.replica.clone(), self.disk_reads.clone());
                 actix_rt::spawn(async move {
                     let read = move || replica.get(&key).map(|found| read_answer(before, found));
                     let read = read_disk(&disk_reads, KEY_COST, deadline, ReadError::Overloaded, read);
-                    reply_to(reply, flow.run(with_spent(read)).await);
+                    reply_to(reply, Ok(flow.run(Timed::measure(read)).await));
                 });
             }
             Err(error) => reply_to(reply, Err(error)),
         }
     }
-}
-
-/// The actor works in a task of its own, so the request's stopwatch gets these times with the answer.
-async fn with_spent<T>(read: impl Future<Output = Result<T, ReadError>>) -> Result<(T, Spent), ReadError> {
-    Ok((read.await?, stopwatch::take().spent))
 }
 
 fn reply_to<T>(caller: oneshot::Sender<T>, answer: T) {
@@ -240,12 +259,12 @@ impl Handler<Freshen> for StoreActor {
 }
 
 impl Handler<Scan> for StoreActor {
-    type Result = WhileAwaited<Result<((Listing, Page), Spent), ReadError>>;
+    type Result = WhileAwaited<Timed<(Listing, Page)>>;
 
     fn handle(&mut self, msg: Scan, _: &mut Context<Self>) -> Self::Result {
         let Scan { from, flow, request, deadline } = msg;
         if Instant::now() >= deadline {
-            return WhileAwaited::reply(Err(ReadError::Overloaded));
+            return WhileAwaited::reply(Timed::instantly(Err(ReadError::Overloaded)));
         }
         let (replica, scans) = (self.reader.replica.clone(), self.reader.scans.clone());
         let fresh = match &from {
@@ -283,7 +302,7 @@ impl Handler<Scan> for StoreActor {
             flow.count_cost(page.body.len() as u64);
             Ok((listing, page))
         };
-        WhileAwaited(own_flow.run(with_spent(answer)).boxed_local())
+        WhileAwaited(own_flow.run(Timed::measure(answer)).boxed_local())
     }
 }
 

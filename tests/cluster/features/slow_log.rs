@@ -128,4 +128,9 @@ fn a_large_range_is_slow_to_read_but_a_wait_that_was_asked_for_is_not_slow() {
         drop(client(&cluster, &["grep", "hidden-text", "größe/"]).output())
     });
     assert!(!cluster.nodes[0].log_text().contains("hidden-text"));
+
+    // The timeout is far too short for this page. The entry must not blame the confirmation of the read.
+    let hasty = Request::get("/v1/kv?prefix=gr&limit=10000&timeout=6ms");
+    let entry = expect_stage(&cluster, "\"gr\"*", "reading", || drop(cluster.send(0, &hasty)));
+    assert_eq!(entry["status"], 503, "{entry}");
 }
