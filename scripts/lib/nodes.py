@@ -26,6 +26,7 @@ HTTP_PORT = 11000
 RAFT_PORT = 12000
 ETCD_PORT = 13000
 COMMAND_SECONDS_MAX = 120
+PAGE_SECONDS_MAX = 20
 
 
 @dataclass
@@ -218,7 +219,13 @@ class Node(abc.ABC):
         found: dict[str, Item] = {}
         query = f"consistency={'stale' if is_stale else 'linearizable'}"
         while True:
-            status, body = self.endpoint(self.http_port, cluster_id).request("GET", f"/v1/kv?limit=10000&timeout=2s&{query}")
+            endpoint = self.endpoint(self.http_port, cluster_id)
+            # The first timeout is short, so that a node without a leader does not hold up its caller.
+            status, body = endpoint.request("GET", f"/v1/kv?limit=10000&timeout=2s&{query}")
+            if status == 503 and json.loads(body)["code"] == "read_timeout":
+                # The read had begun, but a large page takes longer on a busy machine. The error advises a longer timeout.
+                endpoint.timeout = PAGE_SECONDS_MAX + 1
+                status, body = endpoint.request("GET", f"/v1/kv?limit=10000&timeout={PAGE_SECONDS_MAX}s&{query}")
             if status != 200:
                 return None
             page = json.loads(body)
