@@ -51,6 +51,8 @@ impl Copying {
         let request = Request::new(Method::POST, format!("{route}?dry_run=true&overwrite={overwrite}"));
         let request = request.query(if prefix { "prefix" } else { "key" }, source).query("to", target);
         let CopyReport { keys, revision, next, .. } = nodes.read_json(request).await?;
+        // The report's own revision is a later one if other clients wrote during the check.
+        let revision = next.as_deref().and_then(first_revision).unwrap_or(revision);
         Ok(Self { nodes: nodes.clone(), keys, revision, next, is_uncertain: false })
     }
 
@@ -59,7 +61,7 @@ impl Copying {
         self.keys
     }
 
-    /// Returns the revision of the cluster when the check ended.
+    /// Returns the revision whose keys are taken, and at which [`Copying::keys`] was counted.
     pub fn revision(&self) -> Revision {
         self.revision
     }
@@ -75,4 +77,10 @@ impl Copying {
         self.next.clone_from(&report.next);
         Ok(Some(report))
     }
+}
+
+/// Returns the revision that all parts refer to, from the request for one of them.
+fn first_revision(next: &str) -> Option<Revision> {
+    let (_, query) = next.split_once('?')?;
+    query.split('&').find_map(|parameter| parameter.strip_prefix("revision="))?.parse().ok()
 }

@@ -51,6 +51,30 @@ async fn a_move_loses_no_increment_although_the_leader_dies() {
     assert_eq!((sum, all.keys().filter(|key| key.starts_with("b/")).count()), (count, COUNTERS));
 }
 
+/// With a later revision, `mv` would take keys that were leased meanwhile for a part of the total, and miss as many lost ones.
+#[tokio::test]
+async fn a_copy_names_the_revision_of_its_count_although_keys_are_being_created() {
+    let cluster = Cluster::start(1);
+    import(&cluster, "--flatten --add-prefix a/", &zeros(5 * COUNTERS));
+    let imported_at = cluster.status(0).revision();
+    let db =
+        vaultdb_client::Cluster::new([format!("localhost:{}", cluster.port(0))], Options::default()).unwrap();
+    let is_over = AtomicBool::new(false);
+    let creating = async {
+        for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+            db.incr(format!("a/new{number}"), 1).await.unwrap();
+        }
+    };
+    let checking = async {
+        for _ in 0..100 {
+            let copying = db.copy("a/", "b/", CopyOptions { prefix: true, overwrite: false }).await.unwrap();
+            assert_eq!(copying.keys() - 5 * COUNTERS as u64, copying.revision() - imported_at);
+        }
+        is_over.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(creating, checking);
+}
+
 #[test]
 fn of_two_moves_of_one_folder_at_most_one_succeeds() {
     let cluster = Cluster::start(1);

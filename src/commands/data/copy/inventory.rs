@@ -18,8 +18,15 @@ pub(super) struct Inventory {
     required: u64,
     began_at: Revision,
     hasher: RandomState,
-    /// Maps the hash of each name within the folder to whether that key had a lease.
-    was_leased: HashMap<u64, bool>,
+    /// Has the hash of each name within the folder.
+    origins: HashMap<u64, Origin>,
+}
+
+/// What a key was at the start.
+#[derive(PartialEq)]
+enum Origin {
+    Plain,
+    Leased,
 }
 
 impl Inventory {
@@ -31,17 +38,18 @@ impl Inventory {
         began_at: Revision,
     ) -> Result<Self, RequestError> {
         let hasher = RandomState::new();
-        let mut was_leased = HashMap::new();
+        let mut origins = HashMap::new();
         for_each_key(listing, source, |name, item| {
-            if item.revision <= began_at && was_leased.len() < NAMES_MAX {
-                was_leased.insert(hasher.hash_one(name), item.lease.is_some());
+            if item.revision <= began_at && origins.len() < NAMES_MAX {
+                let origin = if item.lease.is_some() { Origin::Leased } else { Origin::Plain };
+                origins.insert(hasher.hash_one(name), origin);
             }
         })
         .await?;
-        let leased = was_leased.values().filter(|is_leased| **is_leased).count() as u64;
+        let leased = origins.values().filter(|origin| **origin == Origin::Leased).count() as u64;
         // The total is the node's, because the listing is a moment later, when another move may have taken keys already.
         let required = keys.saturating_sub(leased);
-        Ok(Self { required, began_at, hasher, was_leased })
+        Ok(Self { required, began_at, hasher, origins })
     }
 
     /// Returns how many keys the target may lack, after this command has copied or moved `transferred` keys.
@@ -56,11 +64,11 @@ impl Inventory {
         let mut by_any_client = 0;
         let listing = cluster.list_keys(target.as_bytes()).await?;
         for_each_key(listing, target, |name, item| {
-            match self.was_leased.get(&self.hasher.hash_one(name)) {
+            match self.origins.get(&self.hasher.hash_one(name)) {
                 _ if item.lease.is_some() => {}
                 // A key that has lost its lease is transferred, too. It must not make up for a required one.
-                Some(true) => by_this_command = by_this_command.saturating_sub(1),
-                Some(false) => by_any_client += u64::from(item.revision > self.began_at),
+                Some(Origin::Leased) => by_this_command = by_this_command.saturating_sub(1),
+                Some(Origin::Plain) => by_any_client += u64::from(item.revision > self.began_at),
                 None => {}
             }
         })

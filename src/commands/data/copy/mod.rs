@@ -88,14 +88,16 @@ impl CopyArgs {
         }
         // These keys may have had leases, or another client may have moved them to the same target.
         let checked = async { inventory?.count_lacking(cluster, &self.target, verb, total.keys).await };
-        // If a listing has failed, any of them may be lacking.
-        let lacking = checked.await.unwrap_or(gone);
         let reason = "moved by another client, deleted or expired meanwhile";
-        if lacking > 0 {
-            return Err(Failure::Other(format!("the target may lack {}: {reason}", count_keys(lacking))));
+        let may_lack = |keys| format!("the target may lack {}: {reason}", count_keys(keys));
+        match checked.await {
+            Ok(0) => {
+                remark(&format!("skipped {}: {reason}", count_keys(gone)));
+                Ok(())
+            }
+            Ok(lacking) => Err(Failure::Other(may_lack(lacking))),
+            Err(error) => Err(Failure::Other(format!("{}; the check failed: {error}", may_lack(gone)))),
         }
-        remark(&format!("skipped {}: {reason}", count_keys(gone)));
-        Ok(())
     }
 
     fn options(&self) -> CopyOptions {
