@@ -61,6 +61,12 @@ pub enum Step {
     Refuse(WaitReason),
 }
 
+impl Step {
+    pub(super) fn needs_donor(&self) -> bool {
+        matches!(self, Self::Fetch(_) | Self::Copy { .. })
+    }
+}
+
 /// A new cluster. It begins with the foreign data or the backup of the node that proposes it, if that has any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {

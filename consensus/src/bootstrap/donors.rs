@@ -1,7 +1,7 @@
 //! Chooses the member from which a node copies its state: the first one that offers a snapshot.
 //!
-//! A large state and a hung disk look the same, so a request may stay open for a long time. It outlasts the rounds of the start, in which
-//! the node finds the members that have started meanwhile.
+//! A large state and a hung disk look the same, so a request may stay open for a long time. The search therefore spans several rounds of
+//! the start, and each round can bring donors that have started meanwhile. The requests make progress only during [`DonorSearch::advance`].
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::snapshot::fetch::ask_for_offer;
 use crate::snapshot::send::lost;
 use crate::transport::connection::{CallError, PeerConnection};
 
-/// A donor gets this long to make an offer before the next one is asked, too.
+/// A donor gets at least this long to make an offer before the next one is asked, too.
 const HEAD_START: Duration = Duration::from_secs(2);
 /// A donor that has failed is asked again after this long, if the search still waits for another. Each request makes it read its state.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -41,13 +41,13 @@ pub(super) enum Progress {
 #[derive(Default)]
 pub(super) struct DonorSearch {
     /// The member in whose name the open requests were made.
-    asker: Option<Identity>,
+    member: Option<Identity>,
     requests: FuturesUnordered<BoxFuture<'static, (Donor, Result<Offer, CallError>)>>,
-    turns: Turns,
+    schedule: Schedule,
 }
 
 impl DonorSearch {
-    /// Asks one more donor, and waits briefly for a response of any. `is_enough` judges the last entry of a snapshot.
+    /// Asks the next donor if one is due, and waits briefly for a response of any. `is_enough` judges the last entry of a snapshot.
     pub async fn advance(
         &mut self,
         options: &BootOptions,
@@ -56,31 +56,40 @@ impl DonorSearch {
         is_enough: impl Fn(Option<LogId>) -> bool,
     ) -> Result<Progress, BootError> {
         // An offer from one cluster must not become the state of a member of another.
-        if self.asker.as_ref() != Some(me) {
-            *self = Self { asker: Some(me.clone()), ..Self::default() };
+        if self.member.as_ref() != Some(me) {
+            self.end();
+            self.member = Some(me.clone());
         }
-        if let Some(donor) = self.turns.take_next(donors, Instant::now()) {
+        if let Some(donor) = self.schedule.take_next(donors, Instant::now()) {
+            log::info!("asking {} for its state", donor.name);
             let connection = options.connect(me, (donor.id, &donor.address))?;
             self.requests.push(Box::pin(request_offer(donor, connection)));
         }
         if let Ok(Some((donor, response))) = timeout(HEAD_START, self.requests.next()).await {
-            let reason = match response {
+            match response {
                 Ok(offer) if is_enough(offer.meta.applied.log_id) => {
-                    // The other donors release their snapshots when their connections close.
-                    *self = Self::default();
+                    self.end();
                     return Ok(Progress::Offered(offer));
                 }
-                Ok(_) => format!("the state of {} ends before this node's log begins", donor.name),
-                Err(error) => format!("{}: {error}", donor.name),
-            };
-            self.turns.record_failure(donor, reason, Instant::now());
+                Ok(_) => log::warn!("the state of {} ends before this node's log begins", donor.name),
+                Err(error) => log::warn!("{} does not offer its state: {error}", donor.name),
+            }
+            self.schedule.record_failure(donor, Instant::now());
         }
-        if !self.turns.have_all_failed(donors) {
+        if !self.schedule.have_all_failed(donors) {
             return Ok(Progress::Pending);
         }
-        let reasons: Vec<_> =
-            std::mem::take(self).turns.failures.into_iter().map(|failure| failure.reason).collect();
-        Ok(Progress::Failed(lost(reasons.join("; "))))
+        self.end();
+        Ok(Progress::Failed(lost("no member has offered a usable one")))
+    }
+
+    pub fn is_open(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// Closes the connections of the open requests, so that their donors release the snapshots.
+    fn end(&mut self) {
+        *self = Self::default();
     }
 }
 
@@ -92,44 +101,38 @@ async fn request_offer(donor: Donor, connection: PeerConnection) -> (Donor, Resu
 
 /// Decides which donor is asked next, and when the search has failed.
 #[derive(Default)]
-struct Turns {
+struct Schedule {
     /// The donors with an open request.
-    asked: Vec<Donor>,
-    /// The last failure of each donor.
-    failures: Vec<Failure>,
+    awaited: Vec<Donor>,
+    /// When each donor has last failed. The entry stays while the donor is asked again.
+    failures: Vec<(Donor, Instant)>,
 }
 
-struct Failure {
-    donor: Donor,
-    reason: String,
-    at: Instant,
-}
-
-impl Turns {
-    /// Donors that were never asked come first, in their order, and then the one whose failure is the oldest.
+impl Schedule {
+    /// Donors that were never asked come first, and then those whose pause is over.
     fn take_next(&mut self, donors: &[Donor], now: Instant) -> Option<Donor> {
-        let idle = donors.iter().filter(|donor| !self.asked.contains(donor));
-        let next = idle.min_by_key(|donor| self.failed_at(donor))?;
-        if self.failed_at(next).is_some_and(|at| now < at + RETRY_PAUSE) {
-            return None;
-        }
-        self.asked.push(next.clone());
-        Some(next.clone())
+        let idle = || donors.iter().filter(|donor| !self.awaited.contains(donor));
+        let is_new = |donor: &&Donor| self.failed_at(donor).is_none();
+        let is_rested = |donor: &&Donor| self.failed_at(donor).is_some_and(|at| now >= at + RETRY_PAUSE);
+        let next = idle().find(is_new).or_else(|| idle().find(is_rested))?.clone();
+        self.awaited.push(next.clone());
+        Some(next)
     }
 
-    fn record_failure(&mut self, donor: Donor, reason: String, at: Instant) {
-        self.asked.retain(|asked| *asked != donor);
-        self.failures.retain(|failure| failure.donor != donor);
-        self.failures.push(Failure { donor, reason, at });
+    fn record_failure(&mut self, donor: Donor, at: Instant) {
+        self.awaited.retain(|awaited| *awaited != donor);
+        self.failures.retain(|(failed, _)| *failed != donor);
+        self.failures.push((donor, at));
     }
 
-    /// A repeated request does not prolong the search. Otherwise two donors that fail slowly could take turns for ever.
+    /// Only the first request to a donor keeps the search open. Otherwise two donors that fail slowly could take turns for ever.
     fn have_all_failed(&self, donors: &[Donor]) -> bool {
-        donors.iter().chain(&self.asked).all(|donor| self.failed_at(donor).is_some())
+        // A donor that is awaited may be missing from this round's list.
+        donors.iter().chain(&self.awaited).all(|donor| self.failed_at(donor).is_some())
     }
 
     fn failed_at(&self, donor: &Donor) -> Option<Instant> {
-        self.failures.iter().find(|failure| failure.donor == *donor).map(|failure| failure.at)
+        self.failures.iter().find(|(failed, _)| failed == donor).map(|(_, at)| *at)
     }
 }
 
@@ -145,40 +148,40 @@ mod tests {
     fn a_donor_that_appears_later_is_asked_beside_one_that_hangs() {
         let donors = donors();
         let now = Instant::now();
-        let mut turns = Turns::default();
-        assert_eq!(turns.take_next(&donors[..1], now).as_ref(), Some(&donors[0]));
-        assert_eq!(turns.take_next(&donors[..1], now), None);
-        assert_eq!(turns.take_next(&donors, now).as_ref(), Some(&donors[1]));
+        let mut schedule = Schedule::default();
+        assert_eq!(schedule.take_next(&donors[..1], now).as_ref(), Some(&donors[0]));
+        assert_eq!(schedule.take_next(&donors[..1], now), None);
+        assert_eq!(schedule.take_next(&donors, now).as_ref(), Some(&donors[1]));
     }
 
     #[test]
     fn a_donor_that_has_failed_is_asked_again_after_a_pause_and_after_new_ones() {
         let donors = donors();
         let now = Instant::now();
-        let mut turns = Turns::default();
-        turns.take_next(&donors, now);
-        let failed = turns.take_next(&donors, now).expect("the second donor");
-        turns.record_failure(failed, String::new(), now);
+        let mut schedule = Schedule::default();
+        schedule.take_next(&donors, now);
+        let failed = schedule.take_next(&donors, now).expect("the second donor");
+        schedule.record_failure(failed, now);
         assert!(
-            !turns.have_all_failed(&donors[1..2]),
+            !schedule.have_all_failed(&donors[1..2]),
             "the first request is open, even if its donor is not seen"
         );
-        assert_eq!(turns.take_next(&donors[..2], now), None);
-        assert_eq!(turns.take_next(&donors, now + RETRY_PAUSE).as_ref(), Some(&donors[2]));
-        assert_eq!(turns.take_next(&donors, now + RETRY_PAUSE).as_ref(), Some(&donors[1]));
+        assert_eq!(schedule.take_next(&donors[..2], now), None);
+        assert_eq!(schedule.take_next(&donors, now + RETRY_PAUSE).as_ref(), Some(&donors[2]));
+        assert_eq!(schedule.take_next(&donors, now + RETRY_PAUSE).as_ref(), Some(&donors[1]));
     }
 
     #[test]
     fn the_search_fails_once_each_donor_has_failed_even_if_one_is_asked_again() {
         let donors = &donors()[..2];
         let now = Instant::now();
-        let mut turns = Turns::default();
-        let first = turns.take_next(donors, now).expect("the first donor");
-        let second = turns.take_next(donors, now).expect("the second donor");
-        turns.record_failure(first, String::new(), now);
-        assert!(turns.take_next(donors, now + RETRY_PAUSE).is_some());
-        assert!(!turns.have_all_failed(donors));
-        turns.record_failure(second, String::new(), now + RETRY_PAUSE);
-        assert!(turns.have_all_failed(donors));
+        let mut schedule = Schedule::default();
+        let first = schedule.take_next(donors, now).expect("the first donor");
+        let second = schedule.take_next(donors, now).expect("the second donor");
+        schedule.record_failure(first, now);
+        assert!(schedule.take_next(donors, now + RETRY_PAUSE).is_some());
+        assert!(!schedule.have_all_failed(donors));
+        schedule.record_failure(second, now + RETRY_PAUSE);
+        assert!(schedule.have_all_failed(donors));
     }
 }

@@ -120,6 +120,8 @@ struct Start<'a> {
     need: Option<Need>,
     holder: Option<Arc<Holder>>,
     donor_search: DonorSearch,
+    /// The step of the last round, if its search for a donor is still open.
+    open_search: Option<Step>,
     failed_fetches: usize,
 }
 
@@ -159,6 +161,7 @@ impl<'a> Start<'a> {
             need,
             holder,
             donor_search: DonorSearch::default(),
+            open_search: None,
             failed_fetches: 0,
         })
     }
@@ -180,10 +183,13 @@ impl<'a> Start<'a> {
                 self.port.during(sleep(PAUSE_MAX)).await;
                 continue;
             }
-            let step = decide(&self.facts);
+            let step = self.next_step();
             let listens = step == Step::Listen;
             self.prepare(&step)?;
-            match self.take(step).await? {
+            match self.take(step.clone()).await? {
+                Outcome::Waits if step.needs_donor() && self.donor_search.is_open() => {
+                    self.open_search = Some(step)
+                }
                 Outcome::Waits => {}
                 done => return Ok(done),
             }
@@ -194,6 +200,14 @@ impl<'a> Start<'a> {
             };
             let woken = timeout(pause, self.formation.callers.news.notified());
             self.port.during(async { drop(futures::join!(woken, sleep(ROUND_INTERVAL_MIN))) }).await;
+        }
+    }
+
+    /// A donor that is busy with its snapshot may miss a round. So an open search continues unless there is something else to do.
+    fn next_step(&mut self) -> Step {
+        match (decide(&self.facts), self.open_search.take()) {
+            (Step::Wait(_) | Step::Refuse(WaitReason::NoMajority), Some(search)) => search,
+            (step, _) => step,
         }
     }
 
