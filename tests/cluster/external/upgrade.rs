@@ -51,7 +51,12 @@ fn env_of(release: &Release) -> Vec<(&'static str, String)> {
 
 /// Lets the node lead until it has archived the current revision.
 fn archive_by(cluster: &Cluster, node: usize) {
-    let revision = cluster.must_put(node, "archived", "v");
+    // On a busy machine, an election can leave the outcome of this write unknown. Any revision will do, so it is repeated.
+    let revision = eventually(&format!("node{node} acknowledges a write"), FORM_LIMIT, || {
+        let response = cluster.put(node, "archived", "v", "");
+        assert!(matches!(response.status, 200 | 504), "{}", response.text());
+        response.json()["revision"].as_u64().filter(|_| response.status == 200).ok_or(response.text())
+    });
     eventually(&format!("node{node} has archived revision {revision}"), FORM_LIMIT, || {
         let led = cluster.ask(node, &Request::post("/v1/leader", format!(r#"{{"name":"node{node}"}}"#)));
         let backup = cluster.status(node).0["backup"].clone();
