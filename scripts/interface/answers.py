@@ -24,6 +24,8 @@ class Answer:
     facts: set[Fact]
     # What a step can save for later ones.
     value: Any = None
+    # What a command wrote to stderr. It is no fact, but it explains a failure.
+    stderr: str = ""
 
 
 @dataclass

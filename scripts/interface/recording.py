@@ -142,22 +142,23 @@ class Replay:
                 self.unused.discard((version, step))
                 continue
             try:
-                found = self._step(session, step, expected)
+                answer = self._step(session, step, expected)
             except (OSError, LookupError, TypeError, ValueError, subprocess.TimeoutExpired, clusters.Failed) as error:
                 logs = "\n".join(map(clusters.log_tail, session.directory.glob("*.log")))
                 self.failures.append(f"{place}: {error!r}\n{logs}")
                 return
-            if recorded - found:
+            if recorded - answer.facts:
                 self.unused.discard((version, step))
-            if lost := expected - found:
-                new = essential(found) - recorded
-                self.failures.append("\n".join([place, "  no longer:", *render(lost), "  new:", *render(new)]))
+            if lost := expected - answer.facts:
+                new = essential(answer.facts) - recorded
+                stderr = [f"  stderr: {line}" for line in answer.stderr.splitlines()]
+                self.failures.append("\n".join([place, "  no longer:", *render(lost), "  new:", *render(new), *stderr]))
 
-    def _step(self, session: Session, step: str, expected: set[Fact]) -> set[Fact]:
+    def _step(self, session: Session, step: str, expected: set[Fact]) -> Answer:
         """Reads are repeated, since a node fills in some fields and metrics only after a while. After a failure, waiting is in vain."""
         is_read = step.startswith("GET ") or "maintenance/status" in step.lower()
         seconds = TIMEOUT_SECONDS if is_read and not self.failures else 0
-        return until(lambda answer: expected <= answer.facts, functools.partial(session.run, step), seconds).facts
+        return until(lambda answer: expected <= answer.facts, functools.partial(session.run, step), seconds)
 
 
 def main() -> int:

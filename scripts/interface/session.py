@@ -170,4 +170,5 @@ def _of_command(ended: subprocess.CompletedProcess[bytes]) -> Answer:
     else:
         answer = Answer(words(*re.findall(r"^([a-z_]+:) ", text, re.MULTILINE), *(["stdout"] if text else [])), text.strip())
     answer.facts |= words(f"exit={ended.returncode}")
+    answer.stderr = ended.stderr.decode(errors="replace")
     return answer
