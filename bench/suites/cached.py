@@ -12,8 +12,10 @@ from tables import median, rate, ratio, table
 CLIENTS = 64
 VALUE_BYTES = 500
 PORT_SHIFT = 100
-# Long enough to read every block once.
-WARMUP_SECONDS = 20.0
+# The warm-up reads until nearly every block is cached. A fixed time would leave a part of them cold on a slow machine.
+WARMUP_READS_PER_KEY = 0.75
+WARMUP_ROUND_SECONDS = 10.0
+WARMUP_ROUNDS_MAX = 100
 
 
 def main() -> None:
@@ -31,11 +33,22 @@ def main() -> None:
         report: usage.Report = loads.measure(cluster, lambda at: loads.vaultdb(args.vaultdb, at, CLIENTS, time, "get", flags), time)
         return report
 
+    def warm_up(cluster: clusters.VaultDb, keys: int) -> None:
+        read(cluster, keys, 1.0, "--prefill")
+        # A compaction would replace the cached blocks.
+        cluster.wait_idle(usage.IDLE_SECONDS_MAX)
+        reads = 0
+        for number in range(WARMUP_ROUNDS_MAX):
+            # The seeds differ from those of the measured rounds.
+            reads += read(cluster, keys, WARMUP_ROUND_SECONDS, "--seed", str(args.rounds + 2 + number))["successes"]
+            if reads >= WARMUP_READS_PER_KEY * keys:
+                return
+        raise clusters.Failed(f"the warm-up has reached only {reads:,} reads among {keys:,} keys")
+
     with node(args.keys // 10, 0) as small, node(args.keys, PORT_SHIFT) as large:
         stores = {args.keys // 10: small, args.keys: large}
         for keys, cluster in stores.items():
-            read(cluster, keys, WARMUP_SECONDS, "--prefill")
-            cluster.wait_idle(usage.IDLE_SECONDS_MAX)
+            warm_up(cluster, keys)
         reports: dict[int, list[usage.Report]] = {keys: [] for keys in stores}
         for number in range(args.rounds):
             for keys, cluster in stores.items():
