@@ -11,7 +11,18 @@ use vaultdb_kv::{
 use crate::common::{key, options, set, until, within, Reaction, TestNode};
 
 const BALLAST_BYTES: u64 = 64 * 1024;
+const RESERVE_BYTES: u64 = 8 * BALLAST_BYTES;
+const RESUME_BYTES: u64 = RESERVE_BYTES / 4 * 5;
 const LONG: Duration = Duration::from_secs(60);
+
+/// The needed space includes what the ballast lacked at the last measurement. That is the whole ballast at the first measurement,
+/// nothing at the second, and most of it after its release.
+fn assert_out_of_space(error: WriteError) {
+    let WriteError::OutOfSpace(shortage) = error else { panic!("{error:?}") };
+    assert_eq!(shortage.node, "node0");
+    assert_eq!(shortage.free_bytes, 0);
+    assert!((RESUME_BYTES..=RESUME_BYTES + BALLAST_BYTES).contains(&shortage.needed_bytes), "{shortage}");
+}
 
 #[actix::test]
 async fn data_is_refused_while_the_disk_is_full() {
@@ -20,7 +31,7 @@ async fn data_is_refused_while_the_disk_is_full() {
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new("node0", faults.clone()));
     // The threshold is so low that only the fault reaches it.
-    let space = SpaceOptions::new(dir.path().to_owned(), 8 * BALLAST_BYTES, BALLAST_BYTES);
+    let space = SpaceOptions::new(dir.path().to_owned(), RESERVE_BYTES, BALLAST_BYTES);
     let space = Some(SpaceOptions { interval: Duration::from_millis(5), ..space });
     let node = TestNode::start(Options { space, disk_budget, ..options() }).await;
     assert_eq!(ballast_bytes(), Some(BALLAST_BYTES));
@@ -28,10 +39,8 @@ async fn data_is_refused_while_the_disk_is_full() {
     let sent = node.fake.batches_sent();
 
     let fault = faults.inject(FaultKind::DiskFull, LONG);
-    let needed_bytes = 8 * BALLAST_BYTES / 4 * 5;
-    let refusal = WriteError::OutOfSpace(Shortage { node: "node0".into(), free_bytes: 0, needed_bytes });
-    assert_eq!(node.worker.submit(set("k"), within(5_000)).await, Err(refusal.clone()));
-    assert_eq!(node.worker.accept(set("k"), within(5_000)).await, Err(refusal));
+    assert_out_of_space(node.worker.submit(set("k"), within(5_000)).await.unwrap_err());
+    assert_out_of_space(node.worker.accept(set("k"), within(5_000)).await.unwrap_err());
     assert_eq!(node.fake.batches_sent(), sent, "refused before consensus");
     let delete = || Command::Delete { key: key("k") };
     node.worker.submit(delete(), within(5_000)).await.unwrap();
