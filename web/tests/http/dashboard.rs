@@ -108,7 +108,7 @@ fn a_report_names_unreachable_peers_in_fields() {
     let server = TestServer::start();
     server.fake.set(|behavior| behavior.peer_unreachable = true);
     let begun = Instant::now();
-    let report = loop {
+    loop {
         let report = server.get("/v1/observation").ok();
         if report["events"]
             .as_array()
@@ -116,11 +116,13 @@ fn a_report_names_unreachable_peers_in_fields() {
             .iter()
             .any(|event| event["findings"][0]["kind"] == "unreachable")
         {
-            break report;
+            break;
         }
         assert!(begun.elapsed() < WAIT_MAX, "{report}");
         std::thread::sleep(Duration::from_millis(50));
-    };
+    }
+    // A report reads the status before the events, so only the next one is sure to have the finding in both.
+    let report = server.get("/v1/observation").ok();
     assert_eq!(report["findings"][0]["peers"], json!(["node1"]));
 }
 
