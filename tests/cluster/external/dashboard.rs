@@ -70,6 +70,28 @@ fn open(browser: &mut Browser, cluster: &Cluster, node: usize) -> String {
     origin
 }
 
+/// Several tests require that a page has no problems. That proves nothing unless each kind of problem is reported.
+#[test]
+fn the_browser_reports_each_kind_of_problem() {
+    let cluster = Cluster::start(1);
+    let Some(mut browser) = browser() else { return };
+    browser.open(&format!("http://localhost:{}/", cluster.port(0)));
+    for (mistake, report) in [
+        ("console.warn('a warning')", "a warning"),
+        ("setTimeout(() => { throw new Error('an exception'); })", "an exception"),
+        ("fetch('/v1/kv/missing')", "/v1/kv/missing"),
+        ("document.body.setAttribute('style', 'color: red')", "Content Security Policy"),
+    ] {
+        browser.eval(mistake);
+        eventually(report, browser::PAGE_LIMIT, || {
+            // Reports arrive with the response to a call.
+            browser.eval("0");
+            let problems = browser.problems.join("\n");
+            problems.contains(report).then_some(()).ok_or(problems)
+        });
+    }
+}
+
 fn card(i: usize) -> String {
     format!("document.querySelector('.node-card[data-key=node{i}]')")
 }

@@ -13,7 +13,7 @@ use crate::support::{can_run, Cluster, Plan, Request};
 const ROWS: &str = "[...document.querySelectorAll('#tree button')].map((row) => row.textContent)";
 
 /// Drops the answer to the next write, after the node has applied it.
-pub const LOSE_AN_ANSWER: &str = "{
+pub const LOSE_AN_ANSWER: &str = "() => {
   const send = window.fetch;
   window.fetch = async (path, options) => {
     const answer = await send(path, options);

@@ -1,55 +1,64 @@
-//! Controls headless Chromium through the DevTools protocol.
+//! Controls headless Chromium with Playwright, whose Python API browser.py offers over a pipe. Every wait has a limit.
 //!
-//! Uses a pair of pipes, which needs neither a port nor a WebSocket. Every wait has a limit. A crate for this protocol would
-//! lengthen `make test`, which starts no browser: Cargo builds all development dependencies for each test program.
+//! A driver in Rust would lengthen `make test`, which starts no browser: Cargo builds all development dependencies for each test program.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
+use std::sync::LazyLock;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base64::prelude::{Engine, BASE64_STANDARD};
+use serde::Deserialize;
 use serde_json::{json, Value};
-use tempfile::TempDir;
 
-use crate::support::wait::{eventually, skip};
+use crate::support::wait::{can_run, eventually, skip};
 
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const PLAYWRIGHT: &str = "playwright==1.66.1";
 /// Time limit for a response of the browser, including its start.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// Time limit for a page to reach an expected state.
 pub const PAGE_LIMIT: Duration = Duration::from_secs(40);
 const TAB_PRESSES_MAX: usize = 200;
-/// Keys with their virtual key code and the text that they produce.
-const KEYS: [(&str, u8, &str); 5] =
-    [("a", 65, ""), ("Tab", 9, ""), ("Enter", 13, "\r"), ("ArrowRight", 39, ""), ("ArrowDown", 40, "")];
-/// Modifier keys in the protocol.
-const CONTROL: u8 = 2;
-const SHIFT: u8 = 8;
 /// Names of the executable in different distributions.
 const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
+
+/// The Python that has Playwright. The first test installs it, while the others wait.
+static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
+    let installer = Path::new(ROOT).join("scripts/python-tool.sh");
+    let installed = Command::new(installer).arg(PLAYWRIGHT).output().unwrap();
+    assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
+    Path::new(String::from_utf8(installed.stdout).unwrap().trim()).join("python")
+});
 
 pub struct Browser {
     child: Child,
     input: ChildStdin,
-    messages: Receiver<Value>,
-    session: Option<String>,
-    last_id: u64,
+    responses: Receiver<String>,
     /// Console errors and warnings of the page, and uncaught exceptions.
     pub problems: Vec<String>,
     /// URLs of all requests that the page made.
     pub requested: Vec<String>,
-    _profile: TempDir,
+}
+
+/// One line of the output of browser.py.
+#[derive(Deserialize)]
+struct Response {
+    outcome: Result<Value, String>,
+    problems: Vec<String>,
+    requested: Vec<String>,
 }
 
 /// Starts the browser with further flags. Without one on this machine, reports that `test` is skipped.
 pub fn start(test: &str, flags: &[&str]) -> Option<Browser> {
-    let program = find();
-    if program.is_none() {
+    let Some(program) = find() else {
         skip(test, "no chromium on this machine");
-    }
-    program.map(|program| Browser::start(&program, flags))
+        return None;
+    };
+    can_run(&["python3"]).then(|| Browser::start(&program, flags))
 }
 
 fn find() -> Option<PathBuf> {
@@ -60,118 +69,65 @@ fn find() -> Option<PathBuf> {
 
 impl Browser {
     fn start(program: &Path, flags: &[&str]) -> Self {
-        let profile = tempfile::Builder::new().prefix("vaultdb-test-browser-").tempdir().unwrap();
-        // The protocol uses the file descriptors 3 and 4, which a shell can redirect.
-        let mut child = Command::new("sh")
-            .args(["-c", "exec \"$@\" 3<&0 4>&1 </dev/null >&2", "sh"])
+        let mut child = Command::new(&*PYTHON)
+            .arg(Path::new(ROOT).join("tests/cluster/support/process/browser.py"))
             .arg(program)
-            .args(["--headless", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--no-first-run"])
-            .args(["--disable-dev-shm-usage", "--remote-debugging-pipe"])
-            .args(["--disable-background-networking", "--disable-component-update"])
+            .arg("--disable-gpu")
             .args(flags)
-            .arg(format!("--user-data-dir={}", profile.path().display()))
-            .arg("about:blank")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
             .spawn()
             .unwrap();
         let input = child.stdin.take().unwrap();
-        let mut output = BufReader::new(child.stdout.take().unwrap());
-        let (tell, messages) = mpsc::channel();
-        thread::spawn(move || {
-            let mut message = Vec::new();
-            // Ends when the browser exits or the receiver is dropped.
-            while output.read_until(0, &mut message).is_ok_and(|count| count > 0) {
-                message.pop();
-                let parsed = serde_json::from_slice(&message).expect("the protocol is JSON");
-                if tell.send(parsed).is_err() {
-                    return;
-                }
-                message.clear();
-            }
-        });
-        let mut browser = Self {
-            child,
-            input,
-            messages,
-            session: None,
-            last_id: 0,
-            problems: Vec::new(),
-            requested: Vec::new(),
-            _profile: profile,
-        };
-        let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
-        let attach = json!({"targetId": target["targetId"], "flatten": true});
-        let session = browser.call("Target.attachToTarget", attach);
-        browser.session = session["sessionId"].as_str().map(str::to_owned);
-        for domain in ["Page", "Runtime", "Log", "Network"] {
-            browser.call(&format!("{domain}.enable"), json!({}));
-        }
+        let output = BufReader::new(child.stdout.take().unwrap());
+        // A read from a pipe has no time limit, so a thread does it.
+        let (sender, responses) = mpsc::sync_channel(1);
+        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        let mut browser = Self { child, input, responses, problems: Vec::new(), requested: Vec::new() };
+        // The first response shows that the browser has started.
+        browser.open("about:blank");
         browser
     }
 
-    fn call(&mut self, method: &str, params: Value) -> Value {
-        self.try_call(method, params).unwrap_or_else(|error| panic!("{method}: {error}"))
+    fn call(&mut self, method: &str, arguments: Value) -> Value {
+        self.try_call(method, arguments).unwrap_or_else(|error| panic!("{method}: {error}"))
     }
 
-    /// Sends a command and returns its result; records the events that arrive meanwhile.
-    fn try_call(&mut self, method: &str, params: Value) -> Result<Value, String> {
-        self.last_id += 1;
-        let mut command = json!({"id": self.last_id, "method": method, "params": params});
-        if let Some(session) = &self.session {
-            command["sessionId"] = json!(session);
-        }
-        self.input.write_all(format!("{command}\0").as_bytes()).expect("the browser listens");
-        let end = Instant::now() + ANSWER_LIMIT;
-        loop {
-            let left = end.saturating_duration_since(Instant::now());
-            let message = self.messages.recv_timeout(left).unwrap_or_else(|e| panic!("{method}: {e}"));
-            if message["id"] == self.last_id {
-                return match message.get("error") {
-                    None => Ok(message["result"].clone()),
-                    Some(error) => Err(error.to_string()),
-                };
-            }
-            self.note(&message);
-        }
+    fn try_call(&mut self, method: &str, arguments: Value) -> Result<Value, String> {
+        let call = json!({"method": method, "arguments": arguments});
+        self.input.write_all(format!("{call}\n").as_bytes()).expect("browser.py listens");
+        let line =
+            self.responses.recv_timeout(ANSWER_LIMIT).unwrap_or_else(|error| panic!("{call}: {error}"));
+        let response: Response =
+            serde_json::from_str(&line).unwrap_or_else(|error| panic!("{line}: {error}"));
+        self.problems.extend(response.problems);
+        self.requested.extend(response.requested);
+        response.outcome
     }
 
-    fn note(&mut self, message: &Value) {
-        let params = &message["params"];
-        match message["method"].as_str().unwrap_or_default() {
-            "Runtime.exceptionThrown" => self.problems.push(params["exceptionDetails"].to_string()),
-            "Runtime.consoleAPICalled" if params["type"] != "log" => self.problems.push(params.to_string()),
-            "Log.entryAdded" if params["entry"]["level"] != "verbose" => {
-                self.problems.push(params["entry"].to_string());
-            }
-            "Network.requestWillBeSent" => {
-                self.requested.push(params["request"]["url"].as_str().unwrap_or_default().to_owned());
-            }
-            _ => {}
-        }
+    /// Sends a command of the DevTools protocol. Playwright's own methods cannot change the device or the time zone of an open page.
+    fn call_devtools(&mut self, method: &str, params: Value) -> Value {
+        self.call("devtools.send", json!({"method": method, "params": params}))
     }
 
+    /// Returns once the page is loaded.
     pub fn open(&mut self, url: &str) {
-        self.call("Page.navigate", json!({ "url": url }));
+        self.call("page.goto", json!({ "url": url }));
     }
 
     /// Runs a script in each page that is opened from now on, before the page's own.
     pub fn prepare_pages(&mut self, script: &str) {
-        self.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": script }));
+        self.call("page.add_init_script", json!({ "script": script }));
     }
 
-    /// Evaluates a JavaScript expression.
+    /// Evaluates a JavaScript expression. If its value is a function, that is called.
     pub fn eval(&mut self, expression: &str) -> Value {
         self.try_eval(expression).unwrap_or_else(|error| panic!("{expression}: {error}"))
     }
 
-    /// Fails while the page is being replaced by another.
+    /// Fails if the expression throws, or while the page is being replaced by another.
     fn try_eval(&mut self, expression: &str) -> Result<Value, String> {
-        let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
-        let result = self.try_call("Runtime.evaluate", params)?;
-        assert!(result.get("exceptionDetails").is_none(), "{expression}: {result}");
-        Ok(result["result"]["value"].clone())
+        self.try_call("page.evaluate", json!({ "expression": expression }))
     }
 
     /// Waits until the expression is true; on a timeout, panics with the value of `shown`.
@@ -186,26 +142,21 @@ impl Browser {
     pub fn size(&mut self, width: u32, height: u32) {
         let metrics =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500});
-        self.call("Emulation.setDeviceMetricsOverride", metrics);
+        self.call_devtools("Emulation.setDeviceMetricsOverride", metrics);
     }
 
     /// `light` or `dark`. Disables animations, so that measurements are stable.
     pub fn scheme(&mut self, scheme: &str) {
-        let features = json!([
-            {"name": "prefers-color-scheme", "value": scheme},
-            {"name": "prefers-reduced-motion", "value": "reduce"},
-        ]);
-        self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
+        self.call("page.emulate_media", json!({"color_scheme": scheme, "reduced_motion": "reduce"}));
     }
 
     pub fn time_zone(&mut self, name: &str) {
-        self.call("Emulation.setTimezoneOverride", json!({ "timezoneId": name }));
+        self.call_devtools("Emulation.setTimezoneOverride", json!({ "timezoneId": name }));
     }
 
     pub fn allow_clipboard(&mut self) {
-        let permissions = ["clipboardReadWrite", "clipboardSanitizedWrite"];
-        self.call("Browser.grantPermissions", json!({ "permissions": permissions }));
-        self.call("Emulation.setFocusEmulationEnabled", json!({"enabled": true}));
+        let permissions = ["clipboard-read", "clipboard-write"];
+        self.call("page.context.grant_permissions", json!({ "permissions": permissions }));
     }
 
     pub fn text(&mut self, selector: &str) -> String {
@@ -221,16 +172,7 @@ impl Browser {
     }
 
     pub fn press(&mut self, key: &str) {
-        self.press_with(0, key);
-    }
-
-    fn press_with(&mut self, modifiers: u8, key: &str) {
-        let (_, code, text) = KEYS.iter().find(|(name, ..)| *name == key).expect("a key of KEYS");
-        for (kind, text) in [("keyDown", *text), ("keyUp", "")] {
-            let event = json!({"type": kind, "key": key, "text": text,
-                "windowsVirtualKeyCode": code, "modifiers": modifiers});
-            self.call("Input.dispatchKeyEvent", event);
-        }
+        self.call("page.keyboard.press", json!({ "key": key }));
     }
 
     /// Waits for the element, and moves the focus to it with Tab or Shift+Tab.
@@ -240,7 +182,7 @@ impl Browser {
         let is_before = format!("{position} ? Boolean({position} & Node.DOCUMENT_POSITION_PRECEDING) : null");
         for _ in 0..TAB_PRESSES_MAX {
             let Some(is_before) = self.eval(&is_before).as_bool() else { return };
-            self.press_with(if is_before { SHIFT } else { 0 }, "Tab");
+            self.press(if is_before { "Shift+Tab" } else { "Tab" });
         }
         panic!("the Tab key does not reach {selector}");
     }
@@ -253,46 +195,25 @@ impl Browser {
 
     /// Waits for the element, and moves the mouse to its center.
     pub fn point_at(&mut self, selector: &str) {
-        self.use_mouse(selector, &["mouseMoved"]);
+        self.call("page.hover", json!({ "selector": selector }));
     }
 
     pub fn click(&mut self, selector: &str) {
-        self.use_mouse(selector, &["mousePressed", "mouseReleased"]);
-    }
-
-    fn use_mouse(&mut self, selector: &str, kinds: &[&str]) {
-        self.wait_text(selector, "");
-        let element = element(selector);
-        let area = self.eval(&format!(
-            "{element}.scrollIntoView({{block: 'nearest'}}); {element}.getBoundingClientRect().toJSON()"
-        ));
-        let center =
-            |start: &str, end: &str| area[start].as_f64().unwrap().midpoint(area[end].as_f64().unwrap());
-        for kind in kinds {
-            let event = json!({"type": kind, "x": center("left", "right"), "y": center("top", "bottom"),
-                "button": if *kind == "mouseMoved" { "none" } else { "left" }, "clickCount": 1});
-            self.call("Input.dispatchMouseEvent", event);
-        }
+        self.call("page.click", json!({ "selector": selector }));
     }
 
     /// Returns once the new document is there.
     pub fn reload(&mut self) {
-        self.eval("window.isOld = true");
-        self.call("Page.reload", json!({}));
-        self.wait(
-            "the page is loaded again",
-            "!window.isOld && document.readyState === 'complete'",
-            "location.href",
-        );
+        self.call("page.reload", json!({}));
     }
 
     pub fn type_text(&mut self, text: &str) {
-        self.call("Input.insertText", json!({ "text": text }));
+        self.call("page.keyboard.insert_text", json!({ "text": text }));
     }
 
     /// Types over the content of the focused field.
     pub fn replace_text(&mut self, text: &str) {
-        self.press_with(CONTROL, "a");
+        self.press("ControlOrMeta+a");
         self.type_text(text);
     }
 
@@ -300,14 +221,16 @@ impl Browser {
     pub fn screenshot(&mut self, width: u32, height: u32) -> Vec<u8> {
         let clip = json!({"x": 0, "y": 0, "width": width, "height": height, "scale": 1});
         let params = json!({"format": "png", "clip": clip, "captureBeyondViewport": true});
-        let shot = self.call("Page.captureScreenshot", params);
+        // Only the session that has set the viewport keeps it during a screenshot.
+        let shot = self.call_devtools("Page.captureScreenshot", params);
         BASE64_STANDARD.decode(shot["data"].as_str().unwrap()).unwrap()
     }
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // These fail only if the process has already exited.
+        // Playwright closes the browser and removes its profile when browser.py has gone.
+        // Both calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
