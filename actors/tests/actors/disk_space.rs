@@ -15,8 +15,8 @@ const RESERVE_BYTES: u64 = 8 * BALLAST_BYTES;
 const RESUME_BYTES: u64 = RESERVE_BYTES / 4 * 5;
 const LONG: Duration = Duration::from_secs(60);
 
-/// The needed space includes what the ballast lacked at the last measurement. That is the whole ballast at the first measurement,
-/// nothing at the second, and most of it after its release.
+/// The needed space includes the missing part of the ballast. That varies between nothing and the whole ballast, because the file is
+/// created after the first measurement and released during the fault.
 fn assert_out_of_space(error: WriteError) {
     let WriteError::OutOfSpace(shortage) = error else { panic!("{error:?}") };
     assert_eq!(shortage.node, "node0");

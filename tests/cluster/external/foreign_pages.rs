@@ -10,8 +10,6 @@ use serde_json::Value;
 use crate::support::browser::{self, Browser};
 use crate::support::{eventually, Cluster, Plan, Request};
 
-/// Names that public DNS could resolve, and that lead to this machine.
-const SITES: &str = "--host-resolver-rules=MAP *.example.com 127.0.0.1";
 const SECRET: &str = "batman";
 /// The smallest picture.
 const GIF: &[u8] = b"GIF89a\x01\0\x01\0\0\0\0,\0\0\0\0\x01\0\x01\0\0\x02\0;";
@@ -76,7 +74,7 @@ fn refused_writes(cluster: &Cluster) -> u64 {
 
 #[test]
 fn cannot_use_a_node_on_localhost() {
-    let Some(mut browser) = browser::start("web pages of other origins", &[SITES]) else { return };
+    let Some(mut browser) = browser::start("web pages of other origins", &[]) else { return };
     let dir = tempfile::tempdir().unwrap();
     let audit_log = dir.path().join("audit.log");
     let flags = vec![format!("--audit-log={}", audit_log.display())];

@@ -5,11 +5,15 @@ output has the outcome of one call, and what the page has reported since the cal
 """
 
 import json
+import signal
 import sys
 from operator import attrgetter
 from types import SimpleNamespace
 
 from playwright.sync_api import Error, sync_playwright
+
+# browser.rs gives up sooner. This limit ends the process if a call hangs and the test has been killed.
+CALL_SECONDS_MAX = 90
 
 
 def serve(page):
@@ -27,10 +31,12 @@ def serve(page):
     for line in sys.stdin:
         call = json.loads(line)
         method = attrgetter(call["method"])(objects)
+        signal.alarm(CALL_SECONDS_MAX)
         try:
             outcome = {"Ok": method(**call["arguments"])}
         except Error as error:
             outcome = {"Err": error.message}
+        signal.alarm(0)
         # Some methods return an object of Playwright, which JSON cannot hold.
         print(json.dumps({"outcome": outcome, "problems": problems, "requested": requested}, default=repr), flush=True)
         problems.clear()
@@ -39,7 +45,6 @@ def serve(page):
 
 if __name__ == "__main__":
     with sync_playwright() as playwright:
-        # Playwright's own flags turn off the browser's updates and background requests.
         chromium = playwright.chromium.launch(executable_path=sys.argv[1], args=sys.argv[2:])
         # The tests set the viewport themselves.
         serve(chromium.new_page(no_viewport=True))

@@ -1,4 +1,4 @@
-//! Controls headless Chromium with Playwright, whose Python API browser.py offers over a pipe. Every wait has a limit.
+//! Controls headless Chromium with Playwright. Each call goes through a pipe to browser.py, and has a time limit.
 //!
 //! A driver in Rust would lengthen `make test`, which starts no browser: Cargo builds all development dependencies for each test program.
 
@@ -23,6 +23,9 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// Time limit for a page to reach an expected state.
 pub const PAGE_LIMIT: Duration = Duration::from_secs(40);
 const TAB_PRESSES_MAX: usize = 200;
+/// Names under example.com lead to this machine, for pages of other origins. No other name but localhost resolves, because Chromium
+/// looks for updates even with the flags that turn them off.
+const RESOLVER_RULES: &str = "--host-resolver-rules=MAP *.example.com 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1";
 /// Names of the executable in different distributions.
 const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
 
@@ -52,7 +55,7 @@ struct Response {
     requested: Vec<String>,
 }
 
-/// Starts the browser with further flags. Without one on this machine, reports that `test` is skipped.
+/// Starts the browser with further flags. If it is not installed, reports that `test` is skipped.
 pub fn start(test: &str, flags: &[&str]) -> Option<Browser> {
     let Some(program) = find() else {
         skip(test, "no chromium on this machine");
@@ -72,7 +75,7 @@ impl Browser {
         let mut child = Command::new(&*PYTHON)
             .arg(Path::new(ROOT).join("tests/cluster/support/process/browser.py"))
             .arg(program)
-            .arg("--disable-gpu")
+            .args(["--disable-gpu", "--no-proxy-server", RESOLVER_RULES])
             .args(flags)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -221,7 +224,7 @@ impl Browser {
     pub fn screenshot(&mut self, width: u32, height: u32) -> Vec<u8> {
         let clip = json!({"x": 0, "y": 0, "width": width, "height": height, "scale": 1});
         let params = json!({"format": "png", "clip": clip, "captureBeyondViewport": true});
-        // Only the session that has set the viewport keeps it during a screenshot.
+        // Playwright's own screenshots do not know the viewport that `size` has set.
         let shot = self.call_devtools("Page.captureScreenshot", params);
         BASE64_STANDARD.decode(shot["data"].as_str().unwrap()).unwrap()
     }
