@@ -148,6 +148,7 @@ impl Undo {
         let mut plan = Plan { has_more, ..Plan::default() };
         for difference in differences {
             let Difference { key, before, after } = &difference;
+            // An undo replaces `after` by `before`.
             if !self.cursor.pass.takes(size(after), size(before)) {
                 // The other pass counts this key.
             } else if is_leased(&difference) {

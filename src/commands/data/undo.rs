@@ -9,6 +9,7 @@ use std::path::Path;
 use clap::Args;
 use vaultdb_client::{
     Cluster, Diff, KeyDiff, Moment, Revisions, Status, Times, Undo, UndoPart, UndoReport, WithTimes,
+    WriteError,
 };
 use vaultdb_kv::limits::TXN_LIST_MAX;
 use vaultdb_kv::{unix_ms, Key, KeyBounds, Revision};
@@ -107,10 +108,19 @@ impl UndoArgs {
             return Ok(());
         }
         let mut total = UndoReport { from: back.from, to: back.to, ..UndoReport::default() };
-        let result = self.apply(cluster.undo(prefix, back), &mut total).await;
+        let result = self.apply(cluster.undo(prefix, back), &mut total).await?;
         self.print_total(&total, times)?;
-        let again = self.command(back)?;
-        result.map_err(|failure| unfinished(&failure, &total, &again, "--from"))
+        match result {
+            Ok(()) => Ok(()),
+            // The same command would fail again.
+            Err(WriteError::NotApplied(error)) if error.code() == Some("compacted") => {
+                let to = Moment::Revision(back.to);
+                let from = Some(Moment::Revision(back.from));
+                let advice = self.advise_after_compaction(cluster, prefix, to, from, unix_ms()).await?;
+                Err(Failure::Other(format!("part {}: not applied: {error}\n{advice}", total.parts.len() + 1)))
+            }
+            Err(error) => Err(unfinished(&error.into(), &total, &self.command(back)?, "--from")),
+        }
     }
 
     async fn undo_from_source(&self, cluster: &Cluster, source: &Path) -> Result<(), Failure> {
@@ -229,15 +239,7 @@ impl UndoArgs {
         let began_ms = unix_ms();
         let diff = match cluster.diff(prefix, to, from).await {
             Err(error) if error.code() == Some("compacted") => {
-                let kept = match from {
-                    Some(from) if cluster.diff(prefix, from, Some(from)).await.is_err() => None,
-                    from => from,
-                };
-                let mut advice =
-                    advise_source(archive_location(cluster).await, &self.keys_flag()?, to, kept, began_ms);
-                if kept != from {
-                    advice += " --dry-run\nthat also undoes all later changes, because the history no longer has the state of --from";
-                }
+                let advice = self.advise_after_compaction(cluster, prefix, to, from, began_ms).await?;
                 return Err(Failure::Other(format!("{error}\n{advice}")));
             }
             diff => diff?,
@@ -245,6 +247,27 @@ impl UndoArgs {
         let (changes, times) = (diff.revisions(), self.check_times(&diff, to, from, began_ms)?);
         let back = Revisions { from: changes.to, to: changes.from };
         Ok((back, Times { from_ms: times.to_ms, to_ms: times.from_ms, ..times }))
+    }
+
+    /// Returns the command that takes the state of `to` from a backup or the archive.
+    async fn advise_after_compaction(
+        &self,
+        cluster: &Cluster,
+        prefix: &[u8],
+        to: Moment,
+        from: Option<Moment>,
+        began_ms: u64,
+    ) -> Result<String, Failure> {
+        let kept = match from {
+            Some(from) if cluster.diff(prefix, from, Some(from)).await.is_err() => None,
+            from => from,
+        };
+        let mut advice =
+            advise_source(archive_location(cluster).await, &self.keys_flag()?, to, kept, began_ms);
+        if kept != from {
+            advice += " --dry-run\nthat also undoes all later changes, because the history no longer has the state of --from";
+        }
+        Ok(advice)
     }
 
     /// Prints the revisions that the times of a diff have meant. A time of day is refused if the clocks differ.
@@ -262,9 +285,13 @@ impl UndoArgs {
         print_choices(diff, first, last, self.cluster.output)
     }
 
-    /// Adds up the reports of all requests in `total`.
-    async fn apply(&self, mut undo: Undo, total: &mut UndoReport) -> Result<(), Failure> {
-        while let Some(mut report) = undo.advance().await? {
+    /// Adds up the reports of all requests in `total`. The inner error is that of a request, and the outer one that of the output.
+    async fn apply(&self, mut undo: Undo, total: &mut UndoReport) -> Result<Result<(), WriteError>, Failure> {
+        loop {
+            let mut report = match undo.advance().await {
+                Ok(Some(report)) => report,
+                ended => return Ok(ended.map(drop)),
+            };
             let known = total.parts.len();
             report.parts.splice(..0, total.parts.drain(..));
             report.already_undone += total.already_undone;
@@ -278,7 +305,6 @@ impl UndoArgs {
                 .skip(known)
                 .try_for_each(|(number, part)| self.print_part(number, part))?;
         }
-        Ok(())
     }
 
     fn print_part(

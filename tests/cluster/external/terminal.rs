@@ -1,11 +1,14 @@
 //! What commands show on a pseudo-terminal, and what they write to a pipe in its place.
 
-use std::process::Command;
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::commands::{client, input, succeeds, variables};
-use crate::support::{can_run, Cluster};
+use crate::support::cluster::FORM_LIMIT;
+use crate::support::commands::{client, input, output_of, succeeds, variables};
+use crate::support::{can_run, eventually, Cluster, Request};
 
 /// Sets the title, clears the screen with a C1 control, and reverses what follows.
 const HOSTILE: &str = "\x1b]0;title\x07\u{9b}2J\u{202e}txt";
@@ -14,9 +17,9 @@ fn start() -> Option<Cluster> {
     can_run(&["script"]).then(|| Cluster::start(1))
 }
 
-/// Runs a line of the shell in a terminal, and types `typed`. Returns the exit code and all that the terminal got.
-fn on_terminal(cluster: &Cluster, line: &str, typed: &str) -> (i32, String) {
-    let output = Command::new("script")
+fn terminal(cluster: &Cluster, line: &str) -> Command {
+    let mut script = Command::new("script");
+    script
         .args(["--quiet", "--return", "--command", line, "/dev/null"])
         .env_clear()
         .envs(variables(cluster))
@@ -26,11 +29,28 @@ fn on_terminal(cluster: &Cluster, line: &str, typed: &str) -> (i32, String) {
             ("TERM", "xterm"),
             ("NO_COLOR", "1"),
         ])
-        .current_dir(cluster.dir())
-        .stdin(input(typed))
-        .output()
-        .unwrap();
+        .current_dir(cluster.dir());
+    script
+}
+
+/// Runs a line of the shell in a terminal, and types `typed`. Returns the exit code and all that the terminal got.
+fn on_terminal(cluster: &Cluster, line: &str, typed: &str) -> (i32, String) {
+    let output = terminal(cluster, line).stdin(input(typed)).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap().replace("\r\n", "\n"))
+}
+
+/// Like [`on_terminal`], but calls `meanwhile` while the command waits at its question, and then types yes.
+fn confirm_after(cluster: &Cluster, line: &str, meanwhile: impl FnOnce()) -> (i32, String) {
+    let screen = cluster.dir().join("screen");
+    let shown = || fs::read_to_string(&screen).unwrap();
+    let mut asking =
+        terminal(cluster, line).stdin(Stdio::piped()).stdout(File::create(&screen).unwrap()).spawn().unwrap();
+    eventually("the command asks", FORM_LIMIT, || {
+        shown().contains("Type yes").then_some(()).ok_or_else(shown)
+    });
+    meanwhile();
+    asking.stdin.take().unwrap().write_all(b"yes\n").unwrap();
+    (asking.wait().unwrap().code().unwrap(), shown())
 }
 
 fn in_pipe(cluster: &Cluster, line: &str) -> String {
@@ -125,4 +145,70 @@ fn an_undo_from_standard_input_is_not_applied_without_a_yes() {
         let (exit_code, shown) = on_terminal(&cluster, &format!("$V undo a/ --from - {flag} <saved"), "");
         assert_eq!((exit_code, cluster.must_get(0, "a/1").as_deref()), (code, Some(value)), "{shown}");
     }
+}
+
+/// The target lacks a slash, so the command asks between its check and its first batch.
+const ASKING_MOVE: &str = "$V mv --prefix a/ b";
+
+/// Fills `a/` with 400 keys, and with leased ones that sort before them.
+fn fill_folder(cluster: &Cluster, leased: usize) {
+    let pairs: String = (100..500).map(|number| format!("a/n{number}=1\n")).collect();
+    succeeds(client(cluster, &["import", "--format", "env"]).stdin(input(pairs)));
+    for number in 0..leased {
+        put_leased(cluster, &format!("a/lock{number}"));
+    }
+}
+
+fn put_leased(cluster: &Cluster, key: &str) {
+    assert_eq!(cluster.ask(0, &Request::put(&format!("/v1/kv/{key}?ttl=1h"), "1")).status, 200);
+}
+
+#[test]
+fn an_overtaken_move_changes_nothing_whatever_the_number_of_leased_keys() {
+    for leased in [0, 1, 127, 128, 129] {
+        let Some(cluster) = start() else { return };
+        fill_folder(&cluster, leased);
+        let (code, shown) = confirm_after(&cluster, ASKING_MOVE, || {
+            let first_keys = ["mv --prefix a/n1 c/n1", "mv --prefix a/n2 c/n2"];
+            for command in first_keys {
+                output_of(&cluster, command);
+            }
+        });
+        assert!(code == 1 && shown.contains("nothing was moved"), "{leased} leased keys: {shown}");
+        assert_eq!(output_of(&cluster, "ls a/n").lines().count(), 200);
+    }
+}
+
+/// After the compaction, the node cannot tell a leased key that was created again from a new one.
+#[test]
+fn a_move_does_not_take_a_recreated_leased_key_for_another_move() {
+    let Some(cluster) = start() else { return };
+    fill_folder(&cluster, 200);
+    let (_, shown) = confirm_after(&cluster, ASKING_MOVE, || {
+        output_of(&cluster, "del a/lock0");
+        put_leased(&cluster, "a/lock0");
+        output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
+    });
+    assert!(shown.contains("moved 400 keys"), "{shown}");
+}
+
+#[test]
+fn a_move_reports_a_new_key_behind_a_page_of_leased_ones() {
+    let Some(cluster) = start() else { return };
+    fill_folder(&cluster, 1_100);
+    let (code, shown) = confirm_after(&cluster, ASKING_MOVE, || {
+        cluster.must_put(0, "a/new", "1");
+    });
+    assert!(code == 0 && shown.contains("are still at the source"), "{shown}");
+}
+
+#[test]
+fn an_undo_whose_state_is_compacted_meanwhile_advises_a_backup() {
+    let Some(cluster) = start() else { return };
+    let to = cluster.must_put(0, "a/1", "old");
+    cluster.must_put(0, "a/1", "new");
+    let (code, shown) = confirm_after(&cluster, &format!("$V undo a/ --to {to}"), || {
+        output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
+    });
+    assert!(code == 1 && shown.contains("vaultdb undo --prefix=a/ --from SOURCE"), "{shown}");
 }

@@ -3,9 +3,13 @@
 mod inventory;
 mod verb;
 
+use std::rc::Rc;
+
 use clap::Args;
+use futures::FutureExt;
 use serde_json::json;
 use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
+use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::Key;
 
 use self::inventory::Inventory;
@@ -63,7 +67,7 @@ impl CopyArgs {
             return self.preview(cluster, Verb::Moved).await;
         }
         self.transfer(cluster, copying, Verb::Moved).await?;
-        // The move is done, so a failure of this read is none of the command.
+        // The move is done, so the command succeeds even if this read fails.
         if self.prefix && has_keys(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
         }
@@ -73,14 +77,24 @@ impl CopyArgs {
     /// Writes all batches. Fails if keys were gone before their turn, unless the target is complete without them.
     async fn transfer(&self, cluster: &Cluster, copying: Copying, verb: Verb) -> Result<(), Failure> {
         if !self.prefix {
-            return self.write(copying, verb).await.map(drop);
+            return self.write(copying, verb, async || false).await.map(drop);
         }
         let expected = copying.keys();
         let began_at = copying.revision();
         let listing = cluster.list_keys(self.source.as_bytes()).await;
-        let inventory = async { Inventory::take(listing?, &self.source, expected, began_at).await };
+        let inventory =
+            async { Inventory::take(listing?, &self.source, expected, began_at).await.map(Rc::new) };
+        let inventory = inventory.shared();
+        let is_overtaken = async || match verb {
+            Verb::Copied => false,
+            Verb::Moved => {
+                let is_whole = async { inventory.clone().await?.is_whole(cluster, &self.source).await };
+                // Nothing has been moved yet, so it is safe to stop in case of doubt.
+                is_whole.await != Ok(true)
+            }
+        };
         // The batches do not wait for the later pages, because the first batch of a copy fails once its revision is compacted.
-        let (inventory, total) = futures::join!(inventory, self.write(copying, verb));
+        let (inventory, total) = futures::join!(inventory.clone(), self.write(copying, verb, is_overtaken));
         let total = total?;
         let gone = expected.saturating_sub(total.keys + total.leased);
         if gone == 0 {
@@ -122,9 +136,14 @@ impl CopyArgs {
     }
 
     /// Writes all batches, and prints and returns the sum of their reports.
-    async fn write(&self, copying: Copying, verb: Verb) -> Result<CopyReport, Failure> {
+    async fn write(
+        &self,
+        copying: Copying,
+        verb: Verb,
+        is_overtaken: impl AsyncFn() -> bool,
+    ) -> Result<CopyReport, Failure> {
         let mut total = CopyReport::default();
-        write_batches(copying, verb, &mut total).await.map_err(|error| match total.keys {
+        write_batches(copying, verb, is_overtaken, &mut total).await.map_err(|error| match total.keys {
             0 => self.explain(error),
             keys => Failure::Other(format!(
                 "{verb} {}, but the next batch failed: {error}. To go on, run the command again",
@@ -132,7 +151,7 @@ impl CopyArgs {
             )),
         })?;
         let CopyReport { keys, leased, revision, complete, .. } = total;
-        // `write_batches` stops early if it finds none of the first keys.
+        // `write_batches` has stopped early.
         if !complete {
             return Err(Failure::Other(format!(
                 "nothing was {verb}, because another client is changing this folder: wait for it, and run the command again"
@@ -170,7 +189,10 @@ impl CopyArgs {
         let mut keys = 0;
         let mut leased = 0;
         let mut show = |key: &[u8], is_leased: bool| {
-            *(if is_leased { &mut leased } else { &mut keys }) += 1;
+            match is_leased {
+                true => leased += 1,
+                false => keys += 1,
+            }
             let new_name = [self.target.as_bytes(), &key[source.len()..]].concat();
             match output == Output::Text && !is_leased {
                 true => print_part(format!("{} -> {}\n", show_key(key), show_key(&new_name))).map(drop),
@@ -212,22 +234,34 @@ fn name_warning(source: &[u8], target: &[u8], is_prefix: bool) -> Option<String>
     Some(format!("{effect}: you may mean {}", meant.map(|name| shell_word(&name)).join(" ")))
 }
 
-async fn write_batches(mut copying: Copying, verb: Verb, total: &mut CopyReport) -> Result<(), WriteError> {
+/// Stops before any change if another move has taken the first keys. If both went on, each would get a part of the folder.
+async fn write_batches(
+    mut copying: Copying,
+    verb: Verb,
+    is_overtaken: impl AsyncFn() -> bool,
+    total: &mut CopyReport,
+) -> Result<(), WriteError> {
     let progress = progress::of_keys(&verb.to_string());
     progress::set_total(&progress, copying.keys());
     while let Some(batch) = copying.advance().await? {
         progress.inc(batch.keys + batch.leased);
         *total = CopyReport { keys: total.keys + batch.keys, leased: total.leased + batch.leased, ..batch };
-        // Another move has taken the first keys. If both went on, each would get a part of the folder.
-        if total.keys + total.leased == 0 {
+        // `is_overtaken` lists the whole folder. A batch that is full of leased keys gives no cause for that.
+        let may_be_overtaken = total.keys == 0 && batch.leased < STEPS_MAX as u64;
+        if may_be_overtaken && !total.complete && is_overtaken().await {
             break;
         }
     }
     Ok(())
 }
 
-/// Whether the first page of a prefix has a key without a lease.
+/// Whether a prefix has a key without a lease.
 async fn has_keys(cluster: &Cluster, prefix: &Key) -> Result<bool, RequestError> {
-    let page = cluster.list_keys(prefix.as_bytes()).await?.next_page().await?;
-    Ok(page.unwrap_or_default().iter().any(|item| item.lease.is_none()))
+    let mut listing = cluster.list_keys(prefix.as_bytes()).await?;
+    while let Some(items) = listing.next_page().await? {
+        if items.iter().any(|item| item.lease.is_none()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
