@@ -249,7 +249,7 @@ impl UndoArgs {
         Ok((back, Times { from_ms: times.to_ms, to_ms: times.from_ms, ..times }))
     }
 
-    /// Returns the command that takes the state of `to` from a backup or the archive.
+    /// Returns advice on how to take the state of `to` from a backup or the archive.
     async fn advise_after_compaction(
         &self,
         cluster: &Cluster,
@@ -290,7 +290,8 @@ impl UndoArgs {
         loop {
             let mut report = match undo.advance().await {
                 Ok(Some(report)) => report,
-                ended => return Ok(ended.map(drop)),
+                Ok(None) => return Ok(Ok(())),
+                Err(error) => return Ok(Err(error)),
             };
             let known = total.parts.len();
             report.parts.splice(..0, total.parts.drain(..));

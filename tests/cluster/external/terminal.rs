@@ -179,17 +179,15 @@ fn an_overtaken_move_changes_nothing_whatever_the_number_of_leased_keys() {
     }
 }
 
-/// After the compaction, the node cannot tell a leased key that was created again from a new one.
 #[test]
-fn a_move_does_not_take_a_recreated_leased_key_for_another_move() {
+fn a_move_changes_nothing_if_its_first_keys_were_created_again() {
     let Some(cluster) = start() else { return };
-    fill_folder(&cluster, 200);
-    let (_, shown) = confirm_after(&cluster, ASKING_MOVE, || {
-        output_of(&cluster, "del a/lock0");
-        put_leased(&cluster, "a/lock0");
-        output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
+    fill_folder(&cluster, 1);
+    let (code, shown) = confirm_after(&cluster, ASKING_MOVE, || {
+        output_of(&cluster, "mv --prefix a/n c/n");
+        output_of(&cluster, "cp --prefix c/n a/n");
     });
-    assert!(shown.contains("moved 400 keys"), "{shown}");
+    assert!(code == 1 && shown.contains("nothing was moved"), "{shown}");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::process::{kill_process, Pid, Signal};
 use serde_json::json;
 use vaultdb_client::{CopyOptions, Options};
+use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::{client, fails, input, output_of, succeeds};
@@ -85,6 +86,18 @@ fn of_two_moves_of_one_folder_at_most_one_succeeds() {
     assert!(outputs.iter().any(|output| !output.status.success()), "{outputs:?}");
     let (_, all) = cluster.list(0, "linearizable");
     assert_eq!(all.keys().filter(|key| !key.starts_with("a/")).count(), 5 * COUNTERS);
+}
+
+/// The first batch ends before the large value, and so moves nothing, like that of an overtaken move.
+#[test]
+fn the_largest_value_is_moved_from_behind_a_leased_key() {
+    let env = vec![("VAULTDB_VALUE_BYTES_MAX", VALUE_BYTES_MAX_MAX.to_string())];
+    let cluster = Cluster::start_plan(&Plan { env, ..Plan::nodes(1) });
+    output_of(&cluster, "put a/lock 1 --ttl 1h");
+    cluster.must_put(0, "a/value", &"v".repeat(VALUE_BYTES_MAX_MAX));
+    let output = client(&cluster, &["mv", "--prefix", "a/", "b/"]).output().unwrap();
+    assert_ended(&output, 0, "not moved: 1 key with a lease");
+    assert_eq!(output_of(&cluster, "ls"), "a/lock\nb/value");
 }
 
 /// Pauses `cp` or `mv` of a large folder after its first batch, runs other commands, and compacts the history.

@@ -10,7 +10,7 @@ use vaultdb_kv::{Key, Revision};
 
 use super::verb::Verb;
 
-/// This many names take about 70 MiB. In a larger folder, a check may report a loss that has not happened.
+/// This many names take about 70 MiB. In a larger folder, the check may report a loss that has not happened.
 const NAMES_MAX: usize = 3_000_000;
 
 pub(super) struct Inventory {
@@ -50,22 +50,6 @@ impl Inventory {
         // The total is the node's, because the listing is a moment later, when another move may have taken keys already.
         let required = keys.saturating_sub(leased);
         Ok(Self { required, began_at, hasher, origins })
-    }
-
-    /// Whether the source still has every key that the target must get.
-    pub(super) async fn is_whole(&self, cluster: &Cluster, source: &Key) -> Result<bool, RequestError> {
-        let mut present = 0;
-        let listing = cluster.list_keys(source.as_bytes()).await?;
-        for_each_key(listing, source, |name, item| {
-            match self.origins.get(&self.hasher.hash_one(name)) {
-                Some(Origin::Plain) => present += 1,
-                // `required` includes a leased key that was written again before the inventory was taken.
-                None if item.lease.is_some() => present += 1,
-                Some(Origin::Leased) | None => {}
-            }
-        })
-        .await?;
-        Ok(present >= self.required)
     }
 
     /// Returns how many keys the target may lack, after this command has copied or moved `transferred` keys.

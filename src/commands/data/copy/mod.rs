@@ -3,10 +3,7 @@
 mod inventory;
 mod verb;
 
-use std::rc::Rc;
-
 use clap::Args;
-use futures::FutureExt;
 use serde_json::json;
 use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
 use vaultdb_kv::bulk::STEPS_MAX;
@@ -77,24 +74,14 @@ impl CopyArgs {
     /// Writes all batches. Fails if keys were gone before their turn, unless the target is complete without them.
     async fn transfer(&self, cluster: &Cluster, copying: Copying, verb: Verb) -> Result<(), Failure> {
         if !self.prefix {
-            return self.write(copying, verb, async || false).await.map(drop);
+            return self.write(cluster, copying, verb).await.map(drop);
         }
         let expected = copying.keys();
         let began_at = copying.revision();
         let listing = cluster.list_keys(self.source.as_bytes()).await;
-        let inventory =
-            async { Inventory::take(listing?, &self.source, expected, began_at).await.map(Rc::new) };
-        let inventory = inventory.shared();
-        let is_overtaken = async || match verb {
-            Verb::Copied => false,
-            Verb::Moved => {
-                let is_whole = async { inventory.clone().await?.is_whole(cluster, &self.source).await };
-                // Nothing has been moved yet, so it is safe to stop in case of doubt.
-                is_whole.await != Ok(true)
-            }
-        };
+        let inventory = async { Inventory::take(listing?, &self.source, expected, began_at).await };
         // The batches do not wait for the later pages, because the first batch of a copy fails once its revision is compacted.
-        let (inventory, total) = futures::join!(inventory.clone(), self.write(copying, verb, is_overtaken));
+        let (inventory, total) = futures::join!(inventory, self.write(cluster, copying, verb));
         let total = total?;
         let gone = expected.saturating_sub(total.keys + total.leased);
         if gone == 0 {
@@ -136,14 +123,9 @@ impl CopyArgs {
     }
 
     /// Writes all batches, and prints and returns the sum of their reports.
-    async fn write(
-        &self,
-        copying: Copying,
-        verb: Verb,
-        is_overtaken: impl AsyncFn() -> bool,
-    ) -> Result<CopyReport, Failure> {
+    async fn write(&self, cluster: &Cluster, copying: Copying, verb: Verb) -> Result<CopyReport, Failure> {
         let mut total = CopyReport::default();
-        write_batches(copying, verb, is_overtaken, &mut total).await.map_err(|error| match total.keys {
+        self.write_batches(cluster, copying, verb, &mut total).await.map_err(|error| match total.keys {
             0 => self.explain(error),
             keys => Failure::Other(format!(
                 "{verb} {}, but the next batch failed: {error}. To go on, run the command again",
@@ -171,6 +153,42 @@ impl CopyArgs {
         let text = format!("{verb} {} at revision {revision}", count_keys(keys));
         self.cluster.output.print(&text, &json!({ "keys": keys, "leased": leased, "revision": revision }))?;
         Ok(total)
+    }
+
+    /// A move stops before any change if another one may have taken its first keys. If both went on, each would get a part of the folder.
+    async fn write_batches(
+        &self,
+        cluster: &Cluster,
+        mut copying: Copying,
+        verb: Verb,
+        total: &mut CopyReport,
+    ) -> Result<(), WriteError> {
+        let progress = progress::of_keys(&verb.to_string());
+        progress::set_total(&progress, copying.keys());
+        while let Some(batch) = copying.advance().await? {
+            progress.inc(batch.keys + batch.leased);
+            *total =
+                CopyReport { keys: total.keys + batch.keys, leased: total.leased + batch.leased, ..batch };
+            let is_full_of_leased_keys = batch.leased == STEPS_MAX as u64;
+            if matches!(verb, Verb::Copied) || total.keys > 0 || total.complete || is_full_of_leased_keys {
+                continue;
+            }
+            // Either the keys of this batch were gone, or the next value needs a batch of its own.
+            if self.has_source_changed(cluster, &copying).await.map_err(WriteError::NotApplied)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a key that the node has counted at the source was written or deleted since.
+    async fn has_source_changed(&self, cluster: &Cluster, copying: &Copying) -> Result<bool, RequestError> {
+        let mut listing = cluster.list_keys(self.source.as_bytes()).await?;
+        let mut unchanged = 0;
+        while let Some(items) = listing.next_page().await? {
+            unchanged += items.iter().filter(|item| item.revision <= copying.revision()).count() as u64;
+        }
+        Ok(unchanged < copying.keys())
     }
 
     fn explain(&self, error: WriteError) -> Failure {
@@ -232,27 +250,6 @@ fn name_warning(source: &[u8], target: &[u8], is_prefix: bool) -> Option<String>
         _ => return None,
     };
     Some(format!("{effect}: you may mean {}", meant.map(|name| shell_word(&name)).join(" ")))
-}
-
-/// Stops before any change if another move has taken the first keys. If both went on, each would get a part of the folder.
-async fn write_batches(
-    mut copying: Copying,
-    verb: Verb,
-    is_overtaken: impl AsyncFn() -> bool,
-    total: &mut CopyReport,
-) -> Result<(), WriteError> {
-    let progress = progress::of_keys(&verb.to_string());
-    progress::set_total(&progress, copying.keys());
-    while let Some(batch) = copying.advance().await? {
-        progress.inc(batch.keys + batch.leased);
-        *total = CopyReport { keys: total.keys + batch.keys, leased: total.leased + batch.leased, ..batch };
-        // `is_overtaken` lists the whole folder. A batch that is full of leased keys gives no cause for that.
-        let may_be_overtaken = total.keys == 0 && batch.leased < STEPS_MAX as u64;
-        if may_be_overtaken && !total.complete && is_overtaken().await {
-            break;
-        }
-    }
-    Ok(())
 }
 
 /// Whether a prefix has a key without a lease.
