@@ -190,6 +190,19 @@ fn a_move_changes_nothing_if_its_first_keys_were_created_again() {
     assert!(code == 1 && shown.contains("nothing was moved"), "{shown}");
 }
 
+/// After the compaction, the node cannot tell a leased key that was created again from a new one.
+#[test]
+fn a_move_does_not_take_a_recreated_leased_key_for_another_move() {
+    let Some(cluster) = start() else { return };
+    fill_folder(&cluster, 200);
+    let (_, shown) = confirm_after(&cluster, ASKING_MOVE, || {
+        output_of(&cluster, "del a/lock0");
+        put_leased(&cluster, "a/lock0");
+        output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
+    });
+    assert!(shown.contains("moved 400 keys"), "{shown}");
+}
+
 #[test]
 fn a_move_reports_a_new_key_behind_a_page_of_leased_ones() {
     let Some(cluster) = start() else { return };

@@ -1,14 +1,15 @@
 //! `vaultdb cp` and `vaultdb mv`. The node plans each batch, and the command asks for one after the other.
 
+mod first_key;
 mod inventory;
 mod verb;
 
 use clap::Args;
 use serde_json::json;
 use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
-use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::Key;
 
+use self::first_key::{first_unleased_key, FirstKey};
 use self::inventory::Inventory;
 use self::verb::Verb;
 use crate::commands::client_args::ClusterArgs;
@@ -47,6 +48,14 @@ pub struct CopyArgs {
     pub cluster: ClusterArgs,
 }
 
+/// Why no further batch was written.
+#[derive(PartialEq)]
+enum End {
+    Complete,
+    /// Another client has removed the first key of a move, which has changed nothing.
+    Overtaken,
+}
+
 impl CopyArgs {
     pub async fn copy(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.copy(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
@@ -65,7 +74,7 @@ impl CopyArgs {
         }
         self.transfer(cluster, copying, Verb::Moved).await?;
         // The move is done, so the command succeeds even if this read fails.
-        if self.prefix && has_keys(cluster, &self.source).await.unwrap_or(false) {
+        if self.prefix && matches!(first_unleased_key(cluster, &self.source).await, Ok(Some(_))) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
         }
         Ok(())
@@ -125,16 +134,16 @@ impl CopyArgs {
     /// Writes all batches, and prints and returns the sum of their reports.
     async fn write(&self, cluster: &Cluster, copying: Copying, verb: Verb) -> Result<CopyReport, Failure> {
         let mut total = CopyReport::default();
-        self.write_batches(cluster, copying, verb, &mut total).await.map_err(|error| match total.keys {
+        let written = self.write_batches(cluster, copying, verb, &mut total).await;
+        let end = written.map_err(|error| match total.keys {
             0 => self.explain(error),
             keys => Failure::Other(format!(
                 "{verb} {}, but the next batch failed: {error}. To go on, run the command again",
                 count_keys(keys)
             )),
         })?;
-        let CopyReport { keys, leased, revision, complete, .. } = total;
-        // `write_batches` has stopped early.
-        if !complete {
+        let CopyReport { keys, leased, revision, .. } = total;
+        if end == End::Overtaken {
             return Err(Failure::Other(format!(
                 "nothing was {verb}, because another client is changing this folder: wait for it, and run the command again"
             )));
@@ -155,40 +164,33 @@ impl CopyArgs {
         Ok(total)
     }
 
-    /// A move stops before any change if another one may have taken its first keys. If both went on, each would get a part of the folder.
+    /// Writes one batch after the other, and adds their reports to `total`.
     async fn write_batches(
         &self,
         cluster: &Cluster,
         mut copying: Copying,
         verb: Verb,
         total: &mut CopyReport,
-    ) -> Result<(), WriteError> {
+    ) -> Result<End, WriteError> {
+        let first_key = match verb {
+            Verb::Moved if self.prefix => FirstKey::find(cluster, &self.source, copying.revision())
+                .await
+                .map_err(WriteError::NotApplied)?,
+            Verb::Moved | Verb::Copied => None,
+        };
         let progress = progress::of_keys(&verb.to_string());
         progress::set_total(&progress, copying.keys());
         while let Some(batch) = copying.advance().await? {
             progress.inc(batch.keys + batch.leased);
             *total =
                 CopyReport { keys: total.keys + batch.keys, leased: total.leased + batch.leased, ..batch };
-            let is_full_of_leased_keys = batch.leased == STEPS_MAX as u64;
-            if matches!(verb, Verb::Copied) || total.keys > 0 || total.complete || is_full_of_leased_keys {
-                continue;
-            }
-            // Either the keys of this batch were gone, or the next value needs a batch of its own.
-            if self.has_source_changed(cluster, &copying).await.map_err(WriteError::NotApplied)? {
-                break;
+            if let Some(first_key) = &first_key {
+                if total.keys == 0 && first_key.is_gone(cluster).await.map_err(WriteError::NotApplied)? {
+                    return Ok(End::Overtaken);
+                }
             }
         }
-        Ok(())
-    }
-
-    /// Whether a key that the node has counted at the source was written or deleted since.
-    async fn has_source_changed(&self, cluster: &Cluster, copying: &Copying) -> Result<bool, RequestError> {
-        let mut listing = cluster.list_keys(self.source.as_bytes()).await?;
-        let mut unchanged = 0;
-        while let Some(items) = listing.next_page().await? {
-            unchanged += items.iter().filter(|item| item.revision <= copying.revision()).count() as u64;
-        }
-        Ok(unchanged < copying.keys())
+        Ok(End::Complete)
     }
 
     fn explain(&self, error: WriteError) -> Failure {
@@ -250,15 +252,4 @@ fn name_warning(source: &[u8], target: &[u8], is_prefix: bool) -> Option<String>
         _ => return None,
     };
     Some(format!("{effect}: you may mean {}", meant.map(|name| shell_word(&name)).join(" ")))
-}
-
-/// Whether a prefix has a key without a lease.
-async fn has_keys(cluster: &Cluster, prefix: &Key) -> Result<bool, RequestError> {
-    let mut listing = cluster.list_keys(prefix.as_bytes()).await?;
-    while let Some(items) = listing.next_page().await? {
-        if items.iter().any(|item| item.lease.is_none()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
