@@ -10,7 +10,7 @@ use vaultdb_kv::{Key, Revision};
 
 use super::verb::Verb;
 
-/// This many names take about 70 MiB. In a larger folder, the check may report a loss that has not happened.
+/// This many names take about 70 MiB. In a larger folder, [`Inventory::count_lacking`] may count too many keys.
 const NAMES_MAX: usize = 3_000_000;
 
 pub(super) struct Inventory {

@@ -52,7 +52,7 @@ pub struct CopyArgs {
 #[derive(PartialEq)]
 enum End {
     Complete,
-    /// Another client has removed the first key of a move, which has changed nothing.
+    /// Another client has removed the first keys. This move has changed nothing.
     Overtaken,
 }
 
@@ -172,22 +172,21 @@ impl CopyArgs {
         verb: Verb,
         total: &mut CopyReport,
     ) -> Result<End, WriteError> {
-        let first_key = match verb {
-            Verb::Moved if self.prefix => FirstKey::find(cluster, &self.source, copying.revision())
-                .await
-                .map_err(WriteError::NotApplied)?,
-            Verb::Moved | Verb::Copied => None,
-        };
+        let first_key = FirstKey::of(&self.source, copying.revision());
         let progress = progress::of_keys(&verb.to_string());
         progress::set_total(&progress, copying.keys());
         while let Some(batch) = copying.advance().await? {
             progress.inc(batch.keys + batch.leased);
             *total =
                 CopyReport { keys: total.keys + batch.keys, leased: total.leased + batch.leased, ..batch };
-            if let Some(first_key) = &first_key {
-                if total.keys == 0 && first_key.is_gone(cluster).await.map_err(WriteError::NotApplied)? {
-                    return Ok(End::Overtaken);
-                }
+            // A move that has taken a key goes on, because a stop would leave the folder split.
+            let may_give_way = matches!(verb, Verb::Moved) && self.prefix && total.keys == 0;
+            if !may_give_way {
+                continue;
+            }
+            // A batch moves nothing if its keys are gone or leased. If some were leased, the first other key tells which.
+            if total.leased == 0 || first_key.is_gone(cluster).await.map_err(WriteError::NotApplied)? {
+                return Ok(End::Overtaken);
             }
         }
         Ok(End::Complete)
