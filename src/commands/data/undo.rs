@@ -108,9 +108,10 @@ impl UndoArgs {
             return Ok(());
         }
         let mut total = UndoReport { from: back.from, to: back.to, ..UndoReport::default() };
-        let result = self.apply(cluster.undo(prefix, back), &mut total).await?;
+        let last_request = self.apply(cluster.undo(prefix, back), &mut total).await?;
+        // The parts that were written are reported even if a later one has failed.
         self.print_total(&total, times)?;
-        match result {
+        match last_request {
             Ok(()) => Ok(()),
             // The same command would fail again.
             Err(WriteError::NotApplied(error)) if error.code() == Some("compacted") => {
@@ -258,16 +259,20 @@ impl UndoArgs {
         from: Option<Moment>,
         began_ms: u64,
     ) -> Result<String, Failure> {
-        let kept = match from {
-            Some(from) if cluster.diff(prefix, from, Some(from)).await.is_err() => None,
-            from => from,
+        // The commands may be run later, so an age becomes a time.
+        let fixed = |moment: Moment| moment.unix_ms(began_ms).map_or(moment, Moment::from_unix_ms);
+        let (last_flags, warning) = match from {
+            None => (String::new(), ""),
+            Some(from) if cluster.diff(prefix, from, Some(from)).await.is_ok() => {
+                (format!(" --keep-after {}", fixed(from)), "")
+            }
+            Some(_) => (
+                " --dry-run".to_owned(),
+                "\nthat also undoes all later changes, because the history no longer has the state of --from",
+            ),
         };
-        let mut advice =
-            advise_source(archive_location(cluster).await, &self.keys_flag()?, to, kept, began_ms);
-        if kept != from {
-            advice += " --dry-run\nthat also undoes all later changes, because the history no longer has the state of --from";
-        }
-        Ok(advice)
+        let archive = archive_location(cluster).await;
+        Ok(advise_source(archive, &self.keys_flag()?, fixed(to), &last_flags) + warning)
     }
 
     /// Prints the revisions that the times of a diff have meant. A time of day is refused if the clocks differ.
@@ -371,26 +376,19 @@ fn unfinished(failure: &Failure, total: &UndoReport, again: &str, keeping_flag: 
     ))
 }
 
-/// What to do when the history no longer has the earlier state. An age is fixed, so that the command can be run later.
-fn advise_source(
-    archive: Option<ArchiveLocation>,
-    keys_flag: &str,
-    to: Moment,
-    from: Option<Moment>,
-    now_ms: u64,
-) -> String {
+/// Returns the commands that take the state of `to` from a backup or an archive.
+fn advise_source(archive: Option<ArchiveLocation>, keys_flag: &str, to: Moment, last_flags: &str) -> String {
     let undo = format!("vaultdb undo {keys_flag}");
-    let fixed = |moment: Moment| moment.unix_ms(now_ms).map_or(moment, Moment::from_unix_ms);
-    let kept = from.map(|from| format!(" --keep-after {}", fixed(from))).unwrap_or_default();
     let Some(ArchiveLocation { url, is_encrypted }) = archive else {
-        return format!("a backup or an archive may still have that state: {undo} --from SOURCE{kept}");
+        // A backup refuses `--to`. An archive needs it, or it would give its newest state.
+        return format!(
+            "a backup may still have that state: {undo} --from BACKUP{last_flags}\n\
+             or an archive: {undo} --from ARCHIVE --to {to}{last_flags}"
+        );
     };
+    let url = shell_word(url.as_bytes());
     let identity = if is_encrypted { " --identity KEY-FILE" } else { "" };
-    format!(
-        "to take that state from the archive: {undo} --from {} --to {}{kept}{identity}",
-        shell_word(url.as_bytes()),
-        fixed(to)
-    )
+    format!("to take that state from the archive: {undo} --from {url} --to {to}{identity}{last_flags}")
 }
 
 fn summary(total: &UndoReport, revert: Option<String>) -> String {

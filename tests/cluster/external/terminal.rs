@@ -160,7 +160,7 @@ fn fill_folder(cluster: &Cluster, leased: usize) {
 }
 
 fn put_leased(cluster: &Cluster, key: &str) {
-    assert_eq!(cluster.ask(0, &Request::put(&format!("/v1/kv/{key}?ttl=1h"), "1")).status, 200);
+    assert_eq!(cluster.ask(0, &Request::put(format!("/v1/kv/{key}?ttl=1h"), "1")).status, 200);
 }
 
 #[test]
@@ -221,5 +221,6 @@ fn an_undo_whose_state_is_compacted_meanwhile_advises_a_backup() {
     let (code, shown) = confirm_after(&cluster, &format!("$V undo a/ --to {to}"), || {
         output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
     });
-    assert!(code == 1 && shown.contains("vaultdb undo --prefix=a/ --from SOURCE"), "{shown}");
+    assert!(code == 1 && shown.contains("vaultdb undo --prefix=a/ --from BACKUP --dry-run"), "{shown}");
+    assert!(shown.contains(&format!("--from ARCHIVE --to {to} --dry-run")), "{shown}");
 }
