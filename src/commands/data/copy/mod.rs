@@ -52,7 +52,7 @@ pub struct CopyArgs {
 #[derive(PartialEq)]
 enum End {
     Complete,
-    /// Another client has removed the first keys. This move has changed nothing.
+    /// Another client has removed the first key without a lease. This move has changed nothing.
     Overtaken,
 }
 
@@ -148,7 +148,7 @@ impl CopyArgs {
                 "nothing was {verb}, because another client is changing this folder: wait for it, and run the command again"
             )));
         }
-        // Another move has taken the keys of all batches first.
+        // A command that has found no key must not report success.
         if keys + leased == 0 {
             return Err(Failure::KeyNotFound(show_key(self.source.as_bytes())));
         }
@@ -184,7 +184,7 @@ impl CopyArgs {
             if !may_give_way {
                 continue;
             }
-            // A batch moves nothing if its keys are gone or leased. If some were leased, the first other key tells which.
+            // All keys so far were gone or leased. The reports do not count the gone ones, so with leased keys a read must tell.
             if total.leased == 0 || first_key.is_gone(cluster).await.map_err(WriteError::NotApplied)? {
                 return Ok(End::Overtaken);
             }
