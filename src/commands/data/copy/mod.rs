@@ -184,7 +184,7 @@ impl CopyArgs {
             if !may_give_way {
                 continue;
             }
-            // All keys so far were gone or leased. The reports do not count the gone ones, so with leased keys a read must tell.
+            // All keys so far were gone or leased. If some were leased, only a read shows whether others were gone.
             if total.leased == 0 || first_key.is_gone(cluster).await.map_err(WriteError::NotApplied)? {
                 return Ok(End::Overtaken);
             }
