@@ -1,10 +1,12 @@
 //! Sets up the log of a node: what is logged, how a line looks, and where it goes.
 
-use std::io;
+use std::io::{self, Write};
 
 use anstream::{AutoStream, ColorChoice};
-use env_logger::fmt::{ConfigurableFormat, Formatter, TimestampPrecision};
+use env_logger::fmt::style::{AnsiColor, Style};
+use env_logger::fmt::Formatter;
 use env_logger::{Target, WriteStyle};
+use jiff::Timestamp;
 use vaultdb_kv::pinned_path::as_given;
 
 use crate::escape::escape_text;
@@ -16,17 +18,13 @@ use crate::stderr_queue::{self, QueuedStderr};
 const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::core::heartbeat=error,openraft::core::raft_core=error,openraft::raft::raft_inner=off,tracing::span=warn,actix_http=off,actix_server=warn,object_store=warn";
 
 pub fn start_logging(filter: &str) {
-    let mut format = ConfigurableFormat::default();
-    format.timestamp(Some(TimestampPrecision::Millis));
-    let write_line = move |out: &mut Formatter, record: &log::Record<'_>| {
+    let write_line = |out: &mut Formatter, record: &log::Record<'_>| {
         // The audit log has a thread and a larger queue of its own, and reports what it loses.
         if record.target() == AUDIT {
             stderr_queue::wait_for_room();
         }
-        // Lines quote what others have sent, such as the address of a member that an earlier release admitted unchecked.
-        let text = escape_text(&as_given(record.args()));
-        let mut line = log::Record::builder();
-        format.format(out, &line.metadata(record.metadata().clone()).args(format_args!("{text}")).build())
+        let level_style = out.default_level_style(record.level());
+        out.write_all(format_line(Timestamp::now(), level_style, record).as_bytes())
     };
     let style = match AutoStream::choice(&io::stderr()) {
         ColorChoice::Never => WriteStyle::Never,
@@ -43,4 +41,29 @@ pub fn start_logging(filter: &str) {
     RepeatedLogs::install(logger)
         .expect("this is the first logger, and a process that starts has room for a thread");
     vaultdb_consensus::forward_library_logs();
+}
+
+/// The usual format of env_logger. A log without colors has a plain `level_style`.
+fn format_line(time: Timestamp, level_style: Style, record: &log::Record<'_>) -> String {
+    let dim = if level_style.is_plain() { Style::new() } else { AnsiColor::BrightBlack.on_default() };
+    // Lines quote what others have sent, such as the address of a member that an earlier release admitted unchecked.
+    // Further lines are indented, so that none of them passes for an entry of its own.
+    let text = escape_text(&as_given(record.args())).replace('\n', "\n    ");
+    let (level, target) = (record.level(), record.target());
+    format!("{dim}[{dim:#}{time:.3} {level_style}{level:<5}{level_style:#} {target}{dim}]{dim:#} {text}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_milliseconds_and_indents_its_continuation() {
+        let mut record = log::Record::builder();
+        let record = record.level(log::Level::Warn).target("vaultdb").args(format_args!("a\nb\x07")).build();
+        assert_eq!(
+            format_line(Timestamp::UNIX_EPOCH, Style::new(), &record),
+            "[1970-01-01T00:00:00.000Z WARN  vaultdb] a\n    b\\x07\n"
+        );
+    }
 }

@@ -1,6 +1,6 @@
 //! Gives each run the same memory addresses.
 //!
-//! parking_lot, which tokio uses, decides at times to hand a lock to a waiter. It draws those times from a generator that it selects by
+//! parking_lot 0.12, which our crates use, decides at times to hand a lock to a waiter. It draws those times from a generator that it selects by
 //! the address of the lock.
 
 use std::os::unix::process::CommandExt;
