@@ -56,6 +56,23 @@ jobs:
           rustup toolchain install "$version" --profile minimal --no-self-update
           make install-deps
           cargo "+$version" check --locked --all-targets
+      - name: Check the client with the older Rust that it allows
+        run: |
+          version="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' client/Cargo.toml)"
+          rustup toolchain install "$version" --profile minimal --no-self-update
+          cargo "+$version" check --locked --package vaultdb-client
+
+  # A new advisory is no fault of a change, so pushes and pull requests do not run this. deny.toml has the exceptions.
+  advisories:
+    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install --no-self-update
+      - run: scripts/check-advisories.sh
 
   # Nothing is published for macOS, so a release does not wait for this job.
   macos:
@@ -147,7 +164,7 @@ jobs:
 
   release:
     if: github.ref_type == 'tag'
-    needs: [test, minimum-rust, packages, release-check, images-arm64]
+    needs: [test, minimum-rust, advisories, packages, release-check, images-arm64]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -203,7 +220,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [test, minimum-rust, packages, release-check, images-arm64]
+    needs: [test, minimum-rust, advisories, packages, release-check, images-arm64]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
