@@ -49,7 +49,7 @@ pub(crate) struct Connection {
     pipeline: Pipeline,
     /// Received, but not handed to actix-http yet.
     held_back: Bytes,
-    /// The unsent rest of the response that replaces a refusal of actix-http.
+    /// The unsent rest of the response to a request that no handler sees.
     explanation: Option<Bytes>,
     place: Option<Place>,
     certificate: Option<Rc<ShownCertificate>>,
@@ -124,6 +124,25 @@ impl Connection {
         Poll::Ready(written)
     }
 
+    /// Sends what is left of the explanation, if there is one.
+    fn poll_explain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(rest) = self.explanation.clone().filter(|rest| !rest.is_empty()) {
+            match ready!(self.poll_send(cx, &rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.explanation = Some(rest.slice(written..)),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Answers a first request whose head is late. The error ends the connection.
+    fn poll_time_out(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.explanation.get_or_insert_with(unreadable::late_head);
+        ready!(self.poll_explain(cx))?;
+        ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+
     fn poll_receive(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
@@ -176,6 +195,9 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if this.pipeline.is_overdue() {
+            return this.poll_time_out(cx);
+        }
         let before = buffer.filled().len();
         if this.held_back.is_empty() {
             ready!(this.poll_receive(cx, buffer))?;
@@ -207,14 +229,8 @@ impl AsyncWrite for Connection {
             this.explanation = unreadable::explain(bytes);
         }
         // actix-http offers its own bytes again until they count as written, and then closes the connection.
-        while let Some(rest) = this.explanation.clone() {
-            if rest.is_empty() {
-                return Poll::Ready(Ok(bytes.len()));
-            }
-            match ready!(this.poll_send(cx, &rest))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => this.explanation = Some(rest.slice(written..)),
-            }
+        if this.explanation.is_some() {
+            return this.poll_explain(cx).map_ok(|()| bytes.len());
         }
         this.poll_send(cx, bytes)
     }

@@ -33,6 +33,7 @@ use std::future::Future;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_http::error::DispatchError;
 use actix_http::{HttpMessage, HttpService, Request};
@@ -107,7 +108,8 @@ pub fn serve(
         .workers(workers)
         .max_concurrent_connections(shared.connection_limit.places().div_ceil(workers))
         .disable_signals()
-        .shutdown_timeout(options.shutdown_timeout.as_secs())
+        // actix-server counts whole seconds, and with none it would drop the answers in flight at once.
+        .shutdown_timeout(options.shutdown_timeout.as_secs().max(1))
         .listen("http", listener, move || {
             let router = Router::new(node.worker(), shared.clone(), history.clone(), hub.clone());
             serve_connections(router, shared.clone())
@@ -172,7 +174,8 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
         });
     HttpService::build()
         .keep_alive(options.idle_timeout)
-        .client_request_timeout(options.request_head_timeout)
+        // Zero turns it off. `Pipeline::run` limits that time.
+        .client_request_timeout(Duration::ZERO)
         .client_disconnect_timeout(options.disconnect_timeout)
         .graceful_shutdown_signal(move || {
             let stop = stop.clone();
@@ -194,6 +197,7 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
 mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use std::cell::Cell;
     use std::future::pending;
     use std::io::Write;
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -225,7 +229,7 @@ mod tests {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             client.set_nonblocking(true).unwrap();
-            let requests = b"GET / HTTP/1.1\r\nHost:\r\n\r\n".repeat(1_000);
+            let requests = b"GET / HTTP/1.1\r\nHost:a\r\n\r\n".repeat(1_000);
             while client.write(&requests).is_ok_and(|written| written > 0) {}
 
             let options = WebOptions::new("node0");
@@ -255,6 +259,41 @@ mod tests {
         });
     }
 
+    /// Requests that actix-http has not decoded for want of room must not pile up: it would decode them all behind one that waits.
+    #[test]
+    fn few_requests_are_read_in_advance_for_a_slow_reader_of_empty_answers() {
+        const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost:a\r\n\r\n";
+        const BUFFER_BYTES: usize = 256;
+        actix_web::rt::System::new().block_on(async {
+            let options = WebOptions::new("node0");
+            let answered = Rc::new(Cell::new(0));
+            let counter = Rc::clone(&answered);
+            let answer = move |request: ServiceRequest| {
+                counter.update(|count| count + 1);
+                async { request.into_response(HttpResponse::NotModified()) }
+            };
+            let http = http_service(StopSignal::default(), &options, answer).new_service(()).await.unwrap();
+            let (mut client, socket) = tokio::io::duplex(BUFFER_BYTES);
+            let connection = Connection::new(None, Box::new(socket));
+            let pipeline = connection.pipeline();
+            let mut server =
+                Box::pin(pipeline.run(http.call((connection, None)), options.request_head_timeout));
+            let requests = REQUEST.repeat(BUFFER_BYTES);
+            let mut sent_bytes = 0;
+            for _ in 0..POLLS {
+                tokio::task::yield_now().await;
+                let rest = &requests[sent_bytes % REQUEST.len()..];
+                sent_bytes += client.write(rest).now_or_never().map_or(0, Result::unwrap);
+                assert!(server.as_mut().now_or_never().is_none());
+                client.read(&mut [0; BUFFER_BYTES / 2]).now_or_never();
+                // The socket holds one buffer, and the connection holds back another.
+                let ahead = sent_bytes.saturating_sub(2 * BUFFER_BYTES) / REQUEST.len();
+                assert!(ahead <= answered.get() + WAITING_MAX, "{ahead} are read, {answered:?} answered");
+            }
+            assert!(answered.get() > POLLS, "{answered:?} are answered");
+        });
+    }
+
     /// A connection that waited for an answer to those bytes would be aborted later, and count towards the limit until then.
     #[test]
     fn the_rest_of_a_refused_body_is_not_a_request() {
@@ -268,7 +307,7 @@ mod tests {
             let server =
                 connection.pipeline().run(http.call((connection, None)), options.request_head_timeout);
             let upload = async {
-                client.write_all(b"PUT / HTTP/1.1\r\nHost:\r\nContent-Length: 4\r\n\r\nbo").await.unwrap();
+                client.write_all(b"PUT / HTTP/1.1\r\nHost:a\r\nContent-Length: 4\r\n\r\nbo").await.unwrap();
                 assert_eq!(client.read_u8().await.unwrap(), b'H');
                 client.write_all(b"dy").await.unwrap();
                 client.shutdown().await.unwrap();

@@ -1,6 +1,6 @@
 //! Limits the requests that a client sends without waiting for answers. actix-http would decode all that it has received at
-//! once, thousands of small ones, of which each takes about 5 KB. Also limits the time for the head of each request but the
-//! first, for which actix-http does it.
+//! once, thousands of small ones, of which each takes about 5 KB. Also limits the time for the head of each request. The timer of
+//! actix-http is off, because it also runs while an earlier request is served, and then answers that one with 408.
 //!
 //! actix-http attaches the data of the connection to each request that it decodes. The references to it tell how many wait.
 
@@ -48,6 +48,8 @@ struct State {
     owes_answer: Cell<bool>,
     /// Whether actix-http got a part of a request since the last answer.
     has_part: Cell<bool>,
+    /// Whether the head of the first request has not arrived in time.
+    is_overdue: Cell<bool>,
     /// Whether the client has closed its sending side.
     has_input_ended: Cell<bool>,
     end_of_input: Notify,
@@ -165,6 +167,11 @@ impl Pipeline {
         self.0.owes_answer.get()
     }
 
+    /// Whether the connection must answer with 408, and end.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.0.is_overdue.get()
+    }
+
     /// Called when actix-http has written its whole buffer.
     pub(crate) fn note_flush(&self) {
         if self.0.is_idle.get() {
@@ -215,14 +222,23 @@ impl Pipeline {
         head_timeout: Duration,
     ) -> impl Future<Output = F::Output> {
         let mut server = Box::pin(server);
-        let mut head_timer = None;
+        let (mut first_timer, mut head_timer) = (None, None);
         poll_fn(move |cx| {
             let result = server.as_mut().poll(cx);
             self.count_again();
             if self.0.heads.get() < WAITING_MAX && !self.has_enough_bytes() && self.0.holds_back.take() {
                 cx.waker().wake_by_ref();
             }
-            if result.is_ready() || !self.0.is_idle.get() || !self.0.has_part.get() {
+            if result.is_pending() && self.0.connection_data.get().is_none() {
+                let timer = first_timer.get_or_insert_with(|| Box::pin(sleep(head_timeout)));
+                if timer.as_mut().poll(cx).is_ready() && !self.0.is_overdue.replace(true) {
+                    // The connection answers when actix-http next reads from it.
+                    cx.waker().wake_by_ref();
+                }
+                return result;
+            }
+            first_timer = None;
+            if result.is_ready() || !self.0.is_idle.get() || self.owes_answer() || !self.0.has_part.get() {
                 head_timer = None;
                 return result;
             }
@@ -236,8 +252,9 @@ impl Pipeline {
         if waiting == 0 {
             self.0.bytes.set(0);
         }
-        // All that actix-http got is decoded.
-        if self.0.bytes.get() < UNREAD_BYTES_MAX {
+        // actix-http also stops decoding while finished answers wait for the client. Otherwise it has decoded all that it got.
+        let is_blocked = self.0.is_idle.get() && self.owes_answer();
+        if self.0.bytes.get() < UNREAD_BYTES_MAX && !is_blocked {
             self.0.heads.set(waiting);
         }
     }

@@ -37,7 +37,7 @@ fn watches_continue_across_two_snapshots_in_a_row() {
         cluster.links.as_ref().unwrap().heal();
         cluster.resume(victim);
         eventually("a snapshot is installed", WAIT_LIMIT, || {
-            // Right after a pause, actix-http may answer 408: it counts the time for a request from a cached reading of the clock.
+            // Right after a pause, a request may fail.
             (try_metric(&cluster, victim, INSTALLED)? > installed).then_some(()).ok_or("none".into())
         });
     }

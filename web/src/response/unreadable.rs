@@ -10,22 +10,31 @@ use crate::problem::{Code, Problem};
 use crate::response::reply::Media;
 
 /// actix-http does not tell which rule was broken, so this names those that ordinary clients break.
-const MALFORMED: &str = "the request is not valid HTTP. In the URL, percent-encode spaces, quotes, <, > and all that is not ASCII, \
+const MALFORMED: &str = "the request is not valid HTTP. In the URL, percent-encode spaces, quotes, #, <, > and all that is not ASCII, \
     as in Z%C3%BCrich, and stay below 64 KiB. Over HTTP/1.0, which nginx uses by default, a POST needs Content-Length: give curl -d '', \
-    or give nginx proxy_http_version 1.1. HTTP/1.1 needs one Host header. This port has no HTTP/2 or gRPC";
+    or give nginx proxy_http_version 1.1. HTTP/1.1 needs one Host header, with only a host and a port. \
+    Send Content-Type at most once. This port has no HTTP/2 or gRPC";
 
 /// Returns the response that replaces one which actix-http has made itself; `None` if that is no refusal.
 pub(crate) fn explain(response: &[u8]) -> Option<Bytes> {
     let status = response.strip_prefix(b"HTTP/1.")?.split(|byte| *byte == b' ').nth(1)?;
     let problem = match status {
         b"400" => Problem::new(Code::MalformedRequest, MALFORMED),
-        b"408" => Problem::new(Code::RequestTimeout, "the headers of the request did not arrive in time"),
         b"431" => Problem::new(
             Code::HeadersTooLarge,
             "the request has more than 96 headers, or 128 KiB before its body",
         ),
         _ => return None,
     };
+    Some(encode(problem))
+}
+
+/// Returns the response to a request whose head is not complete in time.
+pub(crate) fn late_head() -> Bytes {
+    encode(Problem::new(Code::RequestTimeout, "the headers of the request did not arrive in time"))
+}
+
+fn encode(problem: Problem) -> Bytes {
     let status = problem.code.status();
     let body = problem.of_write().to_json(None);
     let head = format!(
@@ -34,5 +43,5 @@ pub(crate) fn explain(response: &[u8]) -> Option<Bytes> {
         body.len(),
         HttpDate::from(SystemTime::now()),
     );
-    Some([head.as_bytes(), &body].concat().into())
+    [head.as_bytes(), &body].concat().into()
 }

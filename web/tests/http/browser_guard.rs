@@ -41,7 +41,6 @@ fn own_and_private_names_are_accepted() {
         "vaultdb.default.svc.cluster.local",
         "nas.home.arpa",
         "db.localhost",
-        "",
     ] {
         let answer = send(&server, &format!("GET /status HTTP/1.1\r\nHost: {host}\r\n\r\n"));
         assert_eq!(answer.status, 200, "{host}: {answer:?}");
@@ -51,6 +50,7 @@ fn own_and_private_names_are_accepted() {
         "GET http://localhost:11000/status HTTP/1.1\r\nHost: evil.example",
         "GET http://node1/status HTTP/1.0",
         "GET /status HTTP/1.0",
+        "GET /status HTTP/1.0\r\nHost:",
     ] {
         assert_eq!(send(&server, &format!("{request}\r\n\r\n")).status, 200, "{request}");
     }
@@ -65,12 +65,10 @@ fn names_of_public_dns_are_refused() {
         ("internal.example.com", "internal.example.com"),
         ("evil.notlocal", "evil.notlocal"),
         ("evil.arpa", "evil.arpa"),
-        ("evil.com/.local", "evil.com/.local"),
         ("kv:80.evil.com", "kv:80.evil.com"),
         ("node1.evil.example", "node1.evil.example"),
         ("127.0.0.1.evil.example", "127.0.0.1.evil.example"),
         ("[::1].evil.example", ""),
-        ("localhost@evil.example", "localhost@evil.example"),
     ] {
         let answer = send(&server, &format!("GET /status HTTP/1.1\r\nHost: {host}\r\n\r\n"));
         answer.check_common_headers();

@@ -127,12 +127,12 @@ fn no_such_route() {
         "/livez/",
         "/%",
         "/a%00",
-        "*",
     ] {
         for method in ["GET", "POST", "DELETE", "PATCH", "OPTIONS"] {
             server.call(method, target, "", None).problem(404, "no_such_route");
         }
     }
+    server.call("OPTIONS", "*", "", None).problem(404, "no_such_route");
 }
 
 #[test]

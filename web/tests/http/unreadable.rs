@@ -22,6 +22,13 @@ fn malformed_requests() {
         b"GET / HTTP/9.9\r\nHost: x",
         b"GET / HTTP/1.1",
         b"GET / HTTP/1.1\r\nHost: localhost\r\nHost: localhost",
+        b"GET / HTTP/1.1\r\nHost:",
+        b"GET / HTTP/1.1\r\nHost: localhost@evil.example",
+        b"GET / HTTP/1.1\r\nHost: evil.com/.local",
+        b"GET http://user@localhost/ HTTP/1.1\r\nHost: localhost",
+        b"GET * HTTP/1.1\r\nHost: localhost",
+        b"DELETE /v1/kv/a#b HTTP/1.1\r\nHost: localhost",
+        b"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Type: text/plain\r\nContent-Type: application/json",
         b"GET /a b HTTP/1.1\r\nHost: x",
         "GET /key/\u{e9} HTTP/1.1\r\nHost: x".as_bytes(),
         b"GET /key/<a> HTTP/1.1\r\nHost: x",
@@ -80,6 +87,40 @@ fn heads_too_large_or_too_slow() {
     let mut slow = server.conn();
     slow.write_all(b"GET / HT").unwrap();
     assert_refused(&mut slow, 408, "request_timeout");
+}
+
+#[test]
+fn a_client_that_sends_no_request_is_told_so() {
+    for server in TestServer::both(|options, _| options.port.request_head_timeout = Duration::from_secs(1)) {
+        assert_refused(&mut server.conn(), 408, "request_timeout");
+    }
+}
+
+/// The node itself holds back the end of a head if many requests wait. A 408 would pass for the answer to the first.
+#[test]
+fn the_time_for_a_head_does_not_run_while_an_earlier_request_is_served() {
+    const READS: usize = 40;
+    let server = TestServer::with(|options, _| options.port.request_head_timeout = Duration::from_secs(1));
+    server.put("/v1/kv/a", "1").ok();
+    server.fake.hold_reads();
+    let mut conn = server.conn();
+    conn.write_all(&b"GET /v1/kv/a?timeout=60s HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(READS)).unwrap();
+    server.until_in_flight(1);
+    // Once a later connection has run out of time, this one would have, too.
+    assert_refused(&mut server.conn(), 408, "request_timeout");
+    server.fake.read_permits.add_permits(1_000);
+    for _ in 0..READS {
+        assert_eq!(conn.read(false).body, b"1");
+    }
+}
+
+#[test]
+fn a_part_of_a_head_behind_a_request_does_not_keep_the_connection_open() {
+    let server = TestServer::with(|options, _| options.port.idle_timeout = Duration::from_secs(1));
+    let mut conn = server.conn();
+    conn.write_all(b"GET /status HTTP/1.1\r\nHost: localhost\r\n\r\nGET /sta").unwrap();
+    assert_eq!(conn.read(false).status, 200);
+    assert!(conn.is_closed());
 }
 
 /// A large value is written in pieces, of which each begins with this text.
