@@ -195,6 +195,15 @@ mod tests {
     }
 
     #[test]
+    fn deep_nesting_is_an_error() {
+        const DEPTH: usize = 20_000;
+        let key = "a.".repeat(DEPTH) + "a";
+        for text in [format!("{key} = 1"), format!("[{key}]"), format!("a = {}", "[".repeat(DEPTH))] {
+            assert!(read(&text).is_err(), "{text:.20}");
+        }
+    }
+
+    #[test]
     fn a_typographic_character_is_named() {
         for (text, named) in [("\nid\u{a0}= \"n\"", "U+00A0"), ("\nid = “n”", "U+201C")] {
             assert!(

@@ -170,6 +170,19 @@ mod tests {
         parse_typed(text, &now()).map(|moment| moment.to_string())
     }
 
+    /// jiff 1.0.1 corrects the parsing of such times, and this crate has an earlier version.
+    #[test]
+    fn times_at_the_ends_of_the_calendar_are_refused() {
+        for day in ["9999-12-30", "9999-12-31", "-009999-01-01", "-009999-01-02"] {
+            for time in ["00:00", "01:59:58.5", "01:59:59", "22:00:00.5", "22:00:01", "23:59:60"] {
+                for offset in ["", "Z", "+25:59", "-25:59"] {
+                    let text = format!("{day}T{time}{offset}");
+                    assert!(parse(&text).is_err(), "{text}");
+                }
+            }
+        }
+    }
+
     #[test]
     fn times_without_an_offset_are_local() {
         for (text, sent) in [

@@ -10,6 +10,7 @@ mod browser_guard;
 mod certificates;
 mod client;
 mod failures;
+mod framing;
 mod large_answers;
 mod leases;
 mod limits;

@@ -18,6 +18,7 @@ mod errors;
 mod events;
 mod faults;
 mod follow;
+mod framing;
 mod history;
 mod key_history;
 mod keys;
