@@ -290,19 +290,23 @@ def write_json(found: Json, path: Path) -> None:
     path.with_suffix(".json").write_text("{\n" + fields + "\n}\n")
 
 
-def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
+def pack(directory: Path, names: list[str], path: Path) -> None:
     def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
         entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
         if entry.issym():
             # The link to a log in --wal-dir is absolute, and so has a path of this machine.
-            entry.linkname = os.path.relpath(entry.linkname, (cluster.directory / entry.name).parent.resolve())
+            entry.linkname = os.path.relpath(entry.linkname, (directory / entry.name).parent.resolve())
         # RocksDB's own log describes the machine.
         return None if Path(entry.name).name.startswith("LOG") else entry
 
     with tarfile.open(path.with_suffix(".tar.gz"), "w:gz", format=tarfile.GNU_FORMAT) as archive:
-        for name in (f"{kind}{node}" for kind in ["node", "wal"] for node in range(voters)):
-            if (cluster.directory / name).exists():
-                archive.add(cluster.directory / name, name, filter=anonymous)
+        for name in names:
+            archive.add(directory / name, name, filter=anonymous)
+
+
+def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
+    names = [f"{kind}{node}" for kind in ["node", "wal"] for node in range(voters)]
+    pack(cluster.directory, [name for name in names if (cluster.directory / name).exists()], path)
     write_json(found, path)
 
 
@@ -377,6 +381,7 @@ def freeze_etcd_mode(binary: Path, target: Path, voters: int, *founder: str | Pa
             "keys": listing["kvs"],
             "users": cluster.etcd("auth/user/list")["users"],
             "sessions": cluster.sessions,
+            "auth_revision": cluster.etcd("auth/status")["authRevision"],
         }
         cluster.stop(voters - 1, signal.SIGKILL)
         for node in range(voters - 1):

@@ -18,7 +18,7 @@ from answers import TIMEOUT_SECONDS, Answer, Request, of_json_lines, over_grpc, 
 from facts import Fact, parse_facts, words
 
 NODES = ("n0", "n1", "n2")
-METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH")
+METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS")
 POLL_SECONDS = 0.02
 # Below the kernel's range for outgoing connections.
 FIRST_PORT = 13_000

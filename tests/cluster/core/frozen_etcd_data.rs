@@ -132,11 +132,19 @@ fn check_users(port: u16, frozen: &Frozen) {
     }
 }
 
+/// JWTs name this revision, so another number would outdate all of them. The data of releases before 0.8.0 does not record it.
+fn check_auth_revision(root: &Client, frozen: &Frozen) {
+    if let Some(revision) = frozen.expected.get("auth_revision") {
+        assert_eq!(root.call("auth/status", json!({})).ok()["authRevision"], *revision);
+    }
+}
+
 fn check_running_members(cluster: &Cluster, frozen: &Frozen) {
     for node in cluster.running() {
         let root = Client::sign_in(cluster.etcd_port(node), "root", "root");
         check_keys(&root, frozen);
         check_users(root.port, frozen);
+        check_auth_revision(&root, frozen);
         let members = root.call("cluster/member/list", json!({})).ok();
         assert_same("members", members["members"].as_array().unwrap(), frozen.list("members"));
     }

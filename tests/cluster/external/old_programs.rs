@@ -19,6 +19,8 @@ mod program_of_0_5_0;
 mod program_of_0_6_0;
 #[path = "../../releases/0.7.0/clients/program.rs"]
 mod program_of_0_7_0;
+#[path = "../../releases/0.8.0/clients/program.rs"]
+mod program_of_0_8_0;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -60,6 +62,7 @@ async fn programs_for_the_rust_client_of_each_release_run() {
     run_rust(program_of_0_5_0::run).await;
     run_rust(program_of_0_6_0::run).await;
     run_rust(program_of_0_7_0::run).await;
+    run_rust(program_of_0_8_0::run).await;
 }
 
 #[test]
@@ -68,7 +71,7 @@ fn programs_for_the_python_client_of_each_release_run() {
         return;
     }
     // The other releases added nothing to this client.
-    for release in ["0.3.0", "0.4.0", "0.6.0", "0.7.0"] {
+    for release in ["0.3.0", "0.4.0", "0.6.0", "0.7.0", "0.8.0"] {
         let cluster = secure_node();
         let mut program = python(&format!("tests/releases/{release}/clients/program.py"));
         succeeds(program.env("PYTHONPATH", Path::new(ROOT).join("clients/python")).envs(variables(&cluster)));
