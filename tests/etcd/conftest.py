@@ -56,3 +56,4 @@ def site(tmp_path):
     for member in started.running.values():
         member.kill()
         print(member.log_tail())
+    started.locks.close()

@@ -18,7 +18,6 @@ import certified
 import clusters
 import command_lines
 import programs
-import pytest
 from endpoint import Endpoint
 
 import servers
@@ -28,10 +27,13 @@ ETCDUTL = str(servers.ETCD_RELEASE / "etcdutl")
 CLIENT, PEER, METRICS, HTTP = 22379, 22380, 22381, 22382
 EXISTING = command_lines.EXISTING
 USAGES = {"peer": "serverAuth,clientAuth", "root": "clientAuth", "ada": "clientAuth"}
+RELEASES = pathlib.Path(__file__).parents[1] / "releases"
+# Each process has its own part of loopback.
+NETWORK = f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}"
 
 
-def host(number: int) -> str:
-    return f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{number + 1}"
+def host(number: int, network: str = NETWORK) -> str:
+    return f"{network}.{number + 1}"
 
 
 def b64(text: str) -> str:
@@ -46,17 +48,22 @@ class Launcher:
         self.has_http = False
         self.binary = home / "etcd"
         self.binary.symlink_to(servers.VAULTDB)
+        self.network = NETWORK
+        self.locks = contextlib.ExitStack()
+
+    def host(self, number: int) -> str:
+        return host(number, self.network)
 
     def use_tls(self) -> None:
         """One authority issues the certificates of servers, peers and clients. `stranger` is from another one."""
         self.scheme = "https"
-        certificates = certified.Certificates(self.home, map(host, range(4)), certified.P256)
+        certificates = certified.Certificates(self.home, map(self.host, range(4)), certified.P256)
         certificates.create("stranger", "/CN=stranger")
         for name, usage in USAGES.items():
             certificates.issue(name, f"/CN={name}", f"extendedKeyUsage={usage}")
 
     def url(self, number: int, port: int = CLIENT) -> str:
-        return f"{self.scheme}://{host(number)}:{port}"
+        return f"{self.scheme}://{self.host(number)}:{port}"
 
     def cluster(self, *numbers: int) -> str:
         return command_lines.initial_cluster({f"m{number}": self.url(number, PEER) for number in numbers})
@@ -64,11 +71,11 @@ class Launcher:
     def flags(self, number: int) -> list[str]:
         own = command_lines.etcd(f"m{number}", f"m{number}", self.url(number), self.url(number, PEER))
         tls = command_lines.etcd_tls("peer.pem", "peer.key", "ca.pem") if self.scheme == "https" else []
-        return [*own, f"--listen-metrics-urls=http://{host(number)}:{METRICS}", *tls]
+        return [*own, f"--listen-metrics-urls=http://{self.host(number)}:{METRICS}", *tls]
 
     def spawn(self, number: int, command: list[str], **variables: str) -> None:
         (self.home / f"m{number}.log").write_text("")
-        variables |= {"VAULTDB_HADDR": f"{host(number)}:{HTTP}"} if self.has_http else {}
+        variables |= {"VAULTDB_HADDR": f"{self.host(number)}:{HTTP}"} if self.has_http else {}
         self.running[number] = programs.Server(command, self.home / f"m{number}.log", self.variables | variables)
 
     def start(self, number: int, *flags: str, binary: str = "") -> None:
@@ -79,20 +86,23 @@ class Launcher:
             self.start(number, *flags, binary=binary)
         self.wait_ready(*numbers)
 
-    def release_0_5_0(self) -> str:
-        """The binary that scripts/previous-release.sh builds of release 0.5.0, the last with its files beside member/."""
-        root = pathlib.Path(__file__).parents[2]
-        (commit,) = (line.split()[1] for line in (root / "scripts/releases.txt").read_text().splitlines() if line.startswith("0.5.0 "))
-        binary, link = root / os.environ.get("CARGO_TARGET_DIR", "target") / "releases" / commit / "vaultdb", self.home / "previous/etcd"
-        if not binary.exists():
-            reason = "run scripts/previous-release.sh 0.5.0 first"
-            with open(os.environ.get("SKIPPED_TESTS", os.devnull), "a") as skipped:
-                print(f"the layout of release 0.5.0: {reason}", file=skipped)
-            pytest.skip(reason)
-        if not link.exists():
-            link.parent.mkdir()
-            link.symlink_to(binary)
-        return str(link)
+    def unpack(self, name: str) -> None:
+        """Creates the directories of members that a release has written. They keep their addresses, as in a real upgrade."""
+        self.network = json.loads((RELEASES / f"{name}.json").read_text())["network"]
+        self.wait_until("no other test uses these addresses", self.lock_addresses)
+        servers.output("tar", "--no-same-owner", "-xmzf", RELEASES / f"{name}.tar.gz", cwd=self.home)
+        if self.scheme == "https":
+            self.use_tls()
+
+    def lock_addresses(self) -> bool:
+        """Members do not use the UDP port of their address, so that serves as a lock."""
+        lock = self.locks.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        try:
+            lock.bind((self.host(0), PEER))
+        except OSError:
+            lock.close()
+            return False
+        return True
 
     def restore(self, number: int, snapshot: str, *flags: str) -> None:
         shutil.rmtree(self.home / f"m{number}/member", ignore_errors=True)
@@ -105,7 +115,7 @@ class Launcher:
     def probe(self, number: int) -> str:
         """The answer of /readyz, or nothing."""
         try:
-            return Endpoint(host(number), METRICS, servers.WAIT_SECONDS_MAX).request("GET", "/readyz")[1].decode()
+            return Endpoint(self.host(number), METRICS, servers.WAIT_SECONDS_MAX).request("GET", "/readyz")[1].decode()
         except (OSError, http.client.HTTPException):
             return ""
 
@@ -175,7 +185,7 @@ class Launcher:
         self, number: int, path: str, body: object = None, port: int = CLIENT, tls: ssl.SSLContext | None = None, **headers: str
     ) -> tuple[int, str]:
         """The status is 0 if there is no answer."""
-        endpoint = Endpoint(host(number), port, servers.WAIT_SECONDS_MAX, tls, headers)
+        endpoint = Endpoint(self.host(number), port, servers.WAIT_SECONDS_MAX, tls, headers)
         try:
             status, answer = endpoint.request("GET", path) if body is None else endpoint.request("POST", path, json.dumps(body))
         except (OSError, http.client.HTTPException) as error:

@@ -131,15 +131,10 @@ def test_a_peer_needs_a_certificate_that_fits_it(site, extensions, flag, refusal
         assert site.ctl(1, "get a") == "a\n1\n"
 
 
-@pytest.mark.release_0_5_0
 def test_a_full_stop_upgrade_keeps_its_quorum_and_ends_once_the_certificates_fit(site):
-    issue(site, "worker", ELSEWHERE, "extendedKeyUsage=serverAuth")
+    site.unpack("0.5.0/etcd-unfit-peer")
+    issue(site, "worker", f"subjectAltName=IP:{site.host(1)}", "extendedKeyUsage=serverAuth")
     flags = [(site.cluster(0, 1),), (site.cluster(0, 1), *as_peer("worker"))]
-    for number in (0, 1):
-        site.start(number, *flags[number], binary=site.release_0_5_0())
-    site.wait_ready(0, 1)
-    site.enable_auth()
-    site.stop(0, 1)
     for number in (0, 1):
         site.start(number, *flags[number])
     site.wait_ready(0, 1)

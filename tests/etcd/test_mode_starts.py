@@ -202,12 +202,12 @@ def test_nothing_takes_the_directory_for_one_of_etcd(site: Launcher, founder: st
         site.wait_for_probe(0, "has lost its files")
 
 
-@pytest.mark.release_0_5_0
 def test_a_directory_of_release_0_5_0_keeps_its_layout_and_its_checks(site: Launcher) -> None:
-    for value, binary in enumerate([ETCD, site.release_0_5_0(), ""]):
-        site.start_all([0], site.cluster(0), binary=binary)
-        site.ctl(0, f"put k {value}")
-        site.stop(0)
+    site.unpack("0.5.0/etcd-beside-member")
+    site.start(0, site.cluster(0))
+    assert_everywhere(site, "1", [0])
+    site.ctl(0, "put k 2")
+    site.stop(0)
     own = site.home / "m0/vaultdb"
     own.rename(site.home / "away")
     assert "lack all that VaultDB has written here" in site.refusal(0)
