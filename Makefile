@@ -5,8 +5,11 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 # The development build is shared with the tests, plain cargo and editors. The release is for production and for measurements.
-BINARY := $(or $(CARGO_TARGET_DIR),target)/debug/vaultdb
-RELEASE_BINARY := $(or $(CARGO_TARGET_DIR),target)/release/vaultdb
+# VAULTDB_BINARY replaces both. A recipe that starts a node unsets it, because the node would take it for a misspelled setting.
+BINARY := $(or $(VAULTDB_BINARY),$(or $(CARGO_TARGET_DIR),target)/debug/vaultdb)
+RELEASE_BINARY := $(or $(VAULTDB_BINARY),$(or $(CARGO_TARGET_DIR),target)/release/vaultdb)
+BUILD_BINARY := $(if $(VAULTDB_BINARY),given-binary,build-dev)
+BUILD_RELEASE_BINARY := $(if $(VAULTDB_BINARY),given-binary,build)
 COMPOSE = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
 
 # For `make run`.
@@ -23,6 +26,7 @@ install-deps: ## Install missing build dependencies (a C++ compiler, libclang)
 
 .PHONY: build
 build: install-deps ## Build the optimized binary, target/release/vaultdb
+	@scripts/cached-dependencies.sh restore release
 	@cargo build --release --locked --bin vaultdb
 
 .PHONY: build-pgo
@@ -32,18 +36,28 @@ build-pgo: ## Build target/pgo/vaultdb with profile-guided optimization, as for 
 .PHONY: build-dev
 build-dev: install-deps
 	@[ -e "$(BINARY)" ] || echo "The first build takes 5 to 12 minutes on two cores. Later builds compile only what has changed."
+	@scripts/cached-dependencies.sh restore debug
 	@cargo build --locked --bin vaultdb
 
+.PHONY: given-binary
+given-binary:
+	@[ -f "$(VAULTDB_BINARY)" ] && [ -x "$(VAULTDB_BINARY)" ] || \
+		{ echo "VAULTDB_BINARY=$(VAULTDB_BINARY) is not an executable file. Correct the path, or unset the variable to build one." >&2; exit 1; }
+
+.PHONY: clean-cache
+clean-cache: ## Empty ~/.cache/vaultdb: compiled dependencies, passed steps, and the programs of the tests
+	@rm -rf "$${XDG_CACHE_HOME:-$$HOME/.cache}/vaultdb"
+
 .PHONY: run
-run: build-dev ## Build and start one node (NODE_ID=node0 DATA_DIR=./data/node0 FLAGS=...)
-	@exec "$(BINARY)" -id "$(NODE_ID)" $(FLAGS) "$(DATA_DIR)"
+run: $(BUILD_BINARY) ## Build and start one node (NODE_ID=node0 DATA_DIR=./data/node0 FLAGS=...)
+	@unset VAULTDB_BINARY; exec "$$(realpath "$(BINARY)")" -id "$(NODE_ID)" $(FLAGS) "$(DATA_DIR)"
 
 .PHONY: dev
-dev: build-dev ## Build and start five nodes with temporary data (NODES=5)
-	@exec "$(BINARY)" dev --nodes $(or $(NODES),5)
+dev: $(BUILD_BINARY) ## Build and start five nodes with temporary data (NODES=5)
+	@unset VAULTDB_BINARY; exec "$$(realpath "$(BINARY)")" dev --nodes $(or $(NODES),5)
 
 .PHONY: demo
-demo: build-dev ## Inject faults into five nodes under load and check that no write is lost, 5 minutes (ARGS=--fast: 2)
+demo: $(BUILD_BINARY) ## Inject faults into five nodes under load and check that no write is lost, 5 minutes (ARGS=--fast: 2)
 	@scripts/install-deps.sh --containers
 	@scripts/demo.sh $(ARGS)
 
@@ -68,9 +82,9 @@ release-check: install-deps ## Run the long tests, nightly and before a release 
 	@scripts/test.sh $@
 
 .PHONY: etcd-suite
-etcd-suite: $(if $(VAULTDB_BINARY),,build-dev) ## Run etcd's own integration tests on VaultDB (ARGS="--only REGEX")
+etcd-suite: $(BUILD_BINARY) ## Run etcd's own integration tests on VaultDB (ARGS="--only REGEX")
 	@scripts/install-deps.sh --kubernetes
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/peer_suites/run.sh etcd $(ARGS)
+	@VAULTDB_BINARY="$(BINARY)" tests/peer_suites/run.sh etcd $(ARGS)
 
 .PHONY: fix
 fix: install-deps ## Format the code and apply clippy's suggestions
@@ -91,29 +105,29 @@ fuzz: install-deps ## Fuzz the readers of the Raft log, etcd's files and HTTP/2 
 	@scripts/fuzz.sh $(FUZZ_SECONDS)
 
 .PHONY: screenshots
-screenshots: build ## Create the screenshots in docs/images from a cluster of the release build, 4 minutes
+screenshots: $(BUILD_RELEASE_BINARY) ## Create the screenshots in docs/images from a cluster of the release build, 4 minutes
 	@scripts/install-deps.sh --test-more
-	@SCREENSHOT_BINARY="$(abspath $(RELEASE_BINARY))" scripts/screenshots.sh
+	@unset VAULTDB_BINARY; SCREENSHOT_BINARY="$$(realpath "$(RELEASE_BINARY)")" scripts/screenshots.sh
 
 .PHONY: demo-svg
-demo-svg: $(if $(VAULTDB_BINARY),,build) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
+demo-svg: $(BUILD_RELEASE_BINARY) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
 	@scripts/install-deps.sh --containers
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(RELEASE_BINARY))" scripts/demo-svg.sh $(ARGS)
+	@VAULTDB_BINARY="$(RELEASE_BINARY)" scripts/demo-svg.sh $(ARGS)
 
 .PHONY: dist
-dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and two container images in dist/ (VAULTDB_BINARY=...)
+dist: $(BUILD_RELEASE_BINARY) ## Build a tar.gz, a Debian package and two container images in dist/ (VAULTDB_BINARY=...)
 	@scripts/install-deps.sh --dist
 	@scripts/dist.sh
 
 .PHONY: dist-test
-dist-test: $(if $(VAULTDB_BINARY),,build) ## Test the packages in containers
+dist-test: $(BUILD_RELEASE_BINARY) ## Test the packages in containers
 	@scripts/install-deps.sh --dist
 	@deploy/tests/run.sh
 
 .PHONY: pods-test
-pods-test: $(if $(VAULTDB_BINARY),,build-dev) ## Run all tests with real kubelets; needs root and cgroups of version 1 (ARGS=...)
+pods-test: $(BUILD_BINARY) ## Run all tests with real kubelets; needs root and cgroups of version 1 (ARGS=...)
 	@scripts/install-deps.sh --kubernetes
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/pods/run.sh $(ARGS)
+	@VAULTDB_BINARY="$(BINARY)" tests/pods/run.sh $(ARGS)
 
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004
@@ -126,11 +140,11 @@ compose-down: ## Stop the containers and keep their data (docker compose down -v
 	@$(COMPOSE) down
 
 .PHONY: compose-test
-compose-test: $(if $(VAULTDB_BINARY),,build-dev) ## Test docker-compose.yml in containers (ARGS=--full)
+compose-test: $(BUILD_BINARY) ## Test docker-compose.yml in containers (ARGS=--full)
 	@scripts/install-deps.sh --containers
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/compose/run.sh $(ARGS)
+	@VAULTDB_BINARY="$(BINARY)" tests/compose/run.sh $(ARGS)
 
 .PHONY: memory-test
-memory-test: $(if $(VAULTDB_BINARY),,build) ## Put large loads on nodes in containers with 256 and 512 MiB (ARGS=...)
+memory-test: $(BUILD_RELEASE_BINARY) ## Put large loads on nodes in containers with 256 and 512 MiB (ARGS=...)
 	@scripts/install-deps.sh --containers
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(RELEASE_BINARY))" tests/memory_limits/run.sh --full $(ARGS)
+	@VAULTDB_BINARY="$(RELEASE_BINARY)" tests/memory_limits/run.sh --full $(ARGS)

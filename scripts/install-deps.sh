@@ -20,6 +20,10 @@ case "${1:-}" in
 *) die "usage: install-deps.sh [--python | --compare | --cost | --kubernetes | --containers | --dist | --test-more | --release-check]" ;;
 esac
 
+# The demo and the tests of containers compile nothing if they are given a binary.
+compiles=yes
+if [[ "${1:-}" == --containers && -n "${VAULTDB_BINARY:-}" ]]; then compiles=""; fi
+
 # The command that installs packages on this system, and its names for the compiler and libclang.
 if [ "$(uname -s)" = Darwin ]; then
     installer="brew install" compiler="" libclang=""
@@ -154,7 +158,7 @@ apt_install() (
 
 # These are lists of words, because bash 3.2 takes an empty array for an unset variable.
 required="" optional="" programs=""
-for group in build $groups; do find_missing "$group"; done
+for group in ${compiles:+build} $groups; do find_missing "$group"; done
 
 if [ -n "$required$optional" ] && has_apt && as_root true 2>/dev/null; then
     # One unreachable source fails the update, although the others may have the packages.
@@ -166,5 +170,5 @@ fi
 [ -z "$optional" ] || say "continuing without optional tools; to add them: ${installer:-install}$optional"
 [ -z "$required" ] || say "packages are missing; as root: ${installer:-install}$required"
 [ -z "$programs" ] || say "install the packages that have these programs:$programs"
-have cargo || die "Rust is not installed; see https://rustup.rs"
+[ -z "$compiles" ] || have cargo || die "Rust is not installed; see https://rustup.rs"
 [ -z "$required$programs" ]

@@ -13,7 +13,7 @@ ROOT = {"id": "echo 0"}
 APT = {"apt-get": 'echo "$@"'}
 
 
-def install_deps(programs, *arguments):
+def install_deps(programs, *arguments, **variables):
     """`programs` has the shell code of each program on the machine."""
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "env").symlink_to(shutil.which("env"))
@@ -21,7 +21,7 @@ def install_deps(programs, *arguments):
             Path(folder, name).write_text(f"#!/bin/sh\n{code}\n")
             Path(folder, name).chmod(0o700)
         return subprocess.run(
-            [shutil.which("bash"), SCRIPT, *arguments], env={"PATH": folder, "LIBCLANG_PATH": folder},
+            [shutil.which("bash"), SCRIPT, *arguments], env={"PATH": folder, "LIBCLANG_PATH": folder, **variables},
             stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False,
         )
 
@@ -65,3 +65,9 @@ class InstallDeps(unittest.TestCase):
     def test_only_debian_is_told_debians_names(self):
         self.assert_ends(install_deps(COMPILERS | APT, "--kubernetes"), 1, "install python3-venv iproute2 openssl")
         self.assert_ends(install_deps(COMPILERS | {"dnf": ""}, "--kubernetes"), 1, "programs: python3 ip openssl")
+
+    def test_the_demo_needs_no_compiler_if_it_is_given_a_binary(self):
+        tools = dict.fromkeys(("python3", "ip", "openssl", "curl"), "")
+        self.assert_ends(install_deps(tools, "--containers"), 1, "install g++ libclang")
+        result = install_deps(tools, "--containers", VAULTDB_BINARY="vaultdb")
+        self.assertEqual((result.returncode, result.stderr), (0, ""))

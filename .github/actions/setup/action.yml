@@ -8,8 +8,9 @@ runs:
       with:
         path: |
           ~/.cache/ccache
+          ~/.cache/vaultdb/results
           ~/.cargo/registry
-        key: ${{ github.job }}-${{ hashFiles('Cargo.lock') }}
+        key: ${{ github.job }}-${{ hashFiles('Cargo.lock', '**/Cargo.toml', 'rust-toolchain.toml', 'scripts/releases.txt') }}
         restore-keys: ${{ github.job }}-
     - name: Install the Rust of rust-toolchain.toml
       shell: bash

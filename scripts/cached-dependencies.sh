@@ -1,0 +1,78 @@
+#!/usr/bin/env bash
+# Shares compiled dependencies between checkouts: scripts/cached-dependencies.sh restore|save FOLDER...
+#
+# A folder is that of a profile in the target directory, such as debug or release. `restore` creates it from the cache, unless it
+# exists. `save` stores its dependencies. The crates of the workspace are never stored, so every checkout compiles its own source.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# The cache needs GNU's tools.
+[ "$(uname -s)" = Linux ] || exit 0
+. scripts/lib/cache.sh
+
+TARGET="${CARGO_TARGET_DIR:-target}"
+# This file in a folder names the entry for which the folder was created.
+ENTRY_FILE=.cache-entry
+# This file lists what the folder had when it was last stored.
+UNITS_FILE=.cache-units
+
+describe_workspace() {
+    local manifests
+    mapfile -t manifests < <(cargo metadata --no-deps --format-version 1 | grep -oP '"manifest_path":"\K[^"]+')
+    cat Cargo.lock Cargo.toml "${manifests[@]}" scripts/cached-dependencies.sh
+}
+
+entry_for() { echo "dependencies-$1-$({ describe_toolchain; describe_build_scripts; describe_workspace; } | digest)"; }
+
+# units_in DIRECTORY: prints NAME-HASH for each compilation of a package that the lock file takes from a registry.
+units_in() {
+    find "$1/.fingerprint" -mindepth 1 -maxdepth 1 -printf '%f\n' | LC_ALL=C sort | awk -F '"' '
+        FILENAME == "Cargo.lock" { if (/^name = /) name = $2; else if (/^source = /) is_dependency[name] = 1; next }
+        { name = $0; sub(/-[0-9a-f]+$/, "", name); if (name in is_dependency) print }
+    ' Cargo.lock -
+}
+
+# files_of_units DIRECTORY: Cargo puts the hash of a unit into the name of each of its files.
+files_of_units() (
+    cd "$1"
+    find .fingerprint build deps -mindepth 1 -maxdepth 1 | grep --fixed-strings --file <(grep -o -- '-[0-9a-f]*$' "$UNITS_FILE")
+)
+
+restore() {
+    local directory="$TARGET/$1" entry unpacked
+    [ ! -e "$directory" ] || return 0
+    entry="$(entry_for "$1")"
+    mkdir -p "$TARGET"
+    unpacked="$directory.$$"
+    rm -rf "$unpacked"
+    mkdir "$unpacked"
+    if cache_fetch "$entry" "$unpacked"; then
+        echo "cache: $directory has its dependencies from $CACHE" >&2
+    else
+        find "$unpacked" -mindepth 1 -delete
+    fi
+    echo "$entry" >"$unpacked/$ENTRY_FILE"
+    # Another build may have created the directory meanwhile.
+    mv --no-target-directory "$unpacked" "$directory" 2>/dev/null || rm -rf "$unpacked"
+}
+
+save() (
+    local directory="$TARGET/$1" entry units files
+    [ -d "$directory/.fingerprint" ] || return 0
+    entry="$(entry_for "$1")"
+    # Cargo does not notice every change that the name covers. A folder from before such a change may have outdated files.
+    [ "$(cat "$directory/$ENTRY_FILE" 2>/dev/null)" = "$entry" ] || return 0
+    # Cargo holds this lock during a build.
+    exec 9>>"$directory/.cargo-lock"
+    flock 9
+    units="$(units_in "$directory")"
+    [ -n "$units" ] || return 0
+    if cache_has "$entry" && [ "$(cat "$directory/$UNITS_FILE" 2>/dev/null)" = "$units" ]; then return 0; fi
+    echo "$units" >"$directory/$UNITS_FILE"
+    files="$(files_of_units "$directory")"
+    cache_store "$entry" "$directory" <<<"$UNITS_FILE"$'\n'"$files"
+)
+
+case "${1:-}" in
+restore | save) for folder in "${@:2}"; do "$1" "$folder"; done ;;
+*) echo "usage: cached-dependencies.sh restore|save FOLDER..." >&2; exit 2 ;;
+esac
