@@ -12,7 +12,8 @@ from suites import SERIES, Suite
 HERE = Path(__file__).resolve().parent
 # Without optimizations and debug information, the build takes a fraction of the time.
 FLAGS = ["-vet=off", "-trimpath", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]
-BUILD_SECONDS_MAX = 7200
+# A build that hangs must end before the step does, whose timeout would stop a release.
+BUILD_SECONDS_MAX = 1800
 
 
 class BuildFailed(Exception):
@@ -51,15 +52,8 @@ class Build:
         self.output.mkdir(parents=True, exist_ok=True)
         with open(self.output / "lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            self.compile(self.output, f"-overlay={self.write_overlay()}")
+            self.compile(self.write_overlay())
         return [test for package in self.suite.packages for test in self.tests_of(package)]
-
-    def compiles_unchanged(self) -> bool:
-        try:
-            self.compile(self.output / "unchanged")
-        except BuildFailed:
-            return False
-        return True
 
     def write_overlay(self) -> Path:
         files = {self.root / path: "" for path in self.suite.left_out}
@@ -82,7 +76,7 @@ class Build:
         overlay.write_text(json.dumps({"Replace": {str(path): file for path, file in files.items()}}))
         return overlay
 
-    def compile(self, programs: Path, *flags: str) -> None:
+    def compile(self, overlay: Path) -> None:
         go = (self.debian / "usr/bin/go").resolve()
         # Go has no variable that turns its telemetry off.
         telemetry = self.output / ".config/go/telemetry/mode"
@@ -91,7 +85,7 @@ class Build:
         variables = {"HOME": self.output, "GOROOT": go.parent.parent, "GOPATH": self.gopath, "GOCACHE": self.debian / "go-build"}
         variables |= {"GO111MODULE": "off", "GOPROXY": "off", "GOTOOLCHAIN": "local", "CGO_ENABLED": "0", "GOGC": "400"}
         packages = [f"{self.suite.root}/{package}" for package in self.suite.packages]
-        command = [go, "test", "-c", *FLAGS, *flags, "-o", f"{programs}/", *packages]
+        command = [go, "test", "-c", *FLAGS, f"-overlay={overlay}", "-o", f"{self.output}/", *packages]
         result = subprocess.run(command, env=variables, cwd=self.output, capture_output=True, text=True, timeout=BUILD_SECONDS_MAX)
         if result.returncode != 0:
             raise BuildFailed(result.stdout + result.stderr)

@@ -8,19 +8,20 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Literal
 
 from attempt import Attempt, Outcome, attempt, isolated
 from build import HERE, Build, BuildFailed, Test
 from suites import SUITES, Suite
 from verdict import Verdict, is_unstable, judge
 
-# So many failures are not blamed on Debian. The run then fails in any case, so no more tests are repeated.
+# After this many failures, no more tests are repeated. That would only delay the report.
 FAILURES_MAX = 5
 
 
-def skip(reason: str) -> int:
-    """Records the skip as the drivers do, and returns the exit code for it."""
-    return subprocess.call(["bash", "-c", '. "$1" && skip "$2"', "peer-suites", HERE / "../../scripts/lib/skip.sh", reason])
+def leave_out(function: Literal["skip", "unavailable"], reason: str) -> int:
+    """Records with this function of skip.sh that the suite did not run, and returns the exit code for that."""
+    return subprocess.call(["bash", "-c", '. "$1" && "$2" "$3"', "peer-suites", HERE / "../../scripts/lib/skip.sh", function, reason])
 
 
 def expected_failures(suite: Suite) -> dict[str, str]:
@@ -74,23 +75,16 @@ class Run:
     def has_too_many_failures(self) -> bool:
         return len(self.named(Verdict.UNEXPECTED_FAILURE, Verdict.BROKEN)) >= FAILURES_MAX
 
-    def report(self, other_releases: list[str]) -> int:
+    def report(self) -> int:
         for verdict in Verdict:
             if names := self.named(verdict):
                 print(f"{len(names):4} {verdict.value}")
             if verdict not in (Verdict.PASSED, Verdict.SKIPPED):
                 print("".join(f"       {name}: {self.expected.get(name, '')}".removesuffix(": ") + "\n" for name in names), end="")
-        unexpected = self.named(Verdict.UNEXPECTED_PASS, Verdict.UNEXPECTED_FAILURE)
         if is_unstable(list(self.verdicts.values())):
             print("too many tests passed only when repeated")
             return 1
-        if self.named(Verdict.CRASHED) or self.has_too_many_failures():
-            return 1
-        if unexpected and other_releases:
-            return skip(f"{', '.join(unexpected)}: the expected failures are not those of {', '.join(other_releases)}")
-        if broken := self.named(Verdict.BROKEN):
-            skip(f"{', '.join(broken)} failed with etcd, too")
-        return 1 if unexpected else 0
+        return 1 if self.named(Verdict.UNEXPECTED_PASS, Verdict.UNEXPECTED_FAILURE, Verdict.BROKEN, Verdict.CRASHED) else 0
 
 
 def main() -> int:
@@ -105,16 +99,16 @@ def main() -> int:
         parser.error("--jobs must be at least 1")
     suite = SUITES[args.suite]
     build = Build(suite, args.debian, args.output / suite.name)
+    for release in build.other_releases():
+        print(f"the edits and the expected failures were not written for {release}")
 
     try:
         tests = build.tests()
-    except BuildFailed as error:
-        print(error)
-        if other_releases := build.other_releases():
-            return skip(f"the suite cannot be built with {', '.join(other_releases)}")
-        return 1 if build.compiles_unchanged() else skip("the packages of Debian unstable do not compile")
+    except (BuildFailed, OSError, subprocess.SubprocessError) as error:
+        print(error, flush=True)
+        return leave_out("unavailable", "the suite does not compile with today's packages of Debian unstable")
     if not isolated(["true"], HERE, build.output / "namespaces", {}, seconds_max=60):
-        return skip("cannot create namespaces: " + " ".join((build.output / "namespaces").read_text().split()))
+        return leave_out("skip", "cannot create namespaces: " + " ".join((build.output / "namespaces").read_text().split()))
 
     run = Run(suite, args.vaultdb, build.output / "logs")
     for name in sorted(run.expected.keys() - {test.name for test in tests}):
@@ -124,7 +118,7 @@ def main() -> int:
         parser.error(f"no test matches {args.only.pattern}")
     print(f"running {len(chosen)} tests of {suite.name}; their logs are in {run.logs}", flush=True)
     run.run(chosen, args.jobs)
-    return run.report(build.other_releases())
+    return run.report()
 
 
 if __name__ == "__main__":

@@ -4,7 +4,6 @@ import contextlib
 import io
 import unittest
 from pathlib import Path
-from unittest import mock
 
 from attempt import Outcome
 from run import Run
@@ -18,12 +17,12 @@ def verdict(first: Outcome, *repetitions: Outcome, is_listed: bool = False, fail
     return judge(first, is_listed, iter(repetitions).__next__, lambda: fails_with_etcd)
 
 
-def exit_code(*verdicts: Verdict, is_other_release: bool = False) -> int:
+def exit_code(*verdicts: Verdict) -> int:
     """Of a run in which a hundred other tests have passed."""
     run = Run(KUBERNETES, Path(), Path())
     run.verdicts = {f"Test{number}": each for number, each in enumerate([*verdicts, *[Verdict.PASSED] * 100])}
-    with contextlib.redirect_stdout(io.StringIO()), mock.patch("run.skip", return_value=0):
-        return run.report(["a package 9.9"] if is_other_release else [])
+    with contextlib.redirect_stdout(io.StringIO()):
+        return run.report()
 
 
 class Verdicts(unittest.TestCase):
@@ -39,14 +38,12 @@ class Verdicts(unittest.TestCase):
     def test_nothing_excuses_a_crash(self) -> None:
         self.assertEqual(verdict(CRASHED, is_listed=True), Verdict.CRASHED)
         self.assertEqual(verdict(FAILED, CRASHED, PASSED), Verdict.CRASHED)
-        self.assertEqual(exit_code(Verdict.CRASHED, is_other_release=True), 1)
 
-    def test_a_surprise_fails_the_run_unless_debian_has_another_release(self) -> None:
-        for surprise in (Verdict.UNEXPECTED_PASS, Verdict.UNEXPECTED_FAILURE):
-            self.assertEqual(exit_code(surprise), 1)
-            self.assertEqual(exit_code(surprise, is_other_release=True), 0)
+    def test_one_test_with_an_unlisted_result_fails_the_run(self) -> None:
+        self.assertEqual(exit_code(Verdict.EXPECTED_FAILURE, Verdict.SKIPPED), 0)
+        for surprise in (Verdict.UNEXPECTED_PASS, Verdict.UNEXPECTED_FAILURE, Verdict.BROKEN, Verdict.CRASHED):
+            self.assertEqual(exit_code(surprise), 1, surprise)
 
-    def test_only_a_few_tests_are_excused(self) -> None:
-        for excused in (Verdict.PASSED_ALONE, Verdict.BROKEN, Verdict.UNEXPECTED_FAILURE):
-            self.assertEqual(exit_code(*[excused] * 3, is_other_release=True), 0)
-            self.assertEqual(exit_code(*[excused] * 5, is_other_release=True), 1)
+    def test_only_a_few_tests_may_need_a_repetition(self) -> None:
+        self.assertEqual(exit_code(*[Verdict.PASSED_ALONE] * 3), 0)
+        self.assertEqual(exit_code(*[Verdict.PASSED_ALONE] * 5), 1)
