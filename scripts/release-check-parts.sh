@@ -22,9 +22,9 @@ end_part() {
     minutes=$preparation_minutes
 }
 
-# The next four functions take the place of those in lib/steps.sh.
+# The next functions take the place of those in lib/steps.sh.
 
-step() {
+add_step() {
     if ((preparation_minutes + $2 > JOB_MINUTES_MAX)); then
         echo "release-check-parts: the $2 minutes of $1 do not fit into a job of $JOB_MINUTES_MAX; divide the step" >&2
         exit 1
@@ -34,11 +34,14 @@ step() {
     minutes=$((minutes + $2))
 }
 
-always() { step "$@"; }
+always() { add_step "$@"; }
+waiting() { add_step "$@"; }
+computing() { add_step "$@"; }
+timed() { add_step "$@"; }
 
 # During the preparation, a step in the background ends before the builds beside it would time out.
 beside() {
-    if [ -z "$preparation_minutes" ]; then step "$1" 0; else step "$@"; fi
+    if [ -z "$preparation_minutes" ]; then add_step "$1" 0; else add_step "$@"; fi
 }
 
 collect() {
@@ -50,7 +53,8 @@ collect() {
 }
 
 eval "$(sed -n '/^tier_release_check() {$/,/^}$/p' scripts/test.sh)"
-tier_release_check
+# The commands of the steps are not run, but they name this variable.
+SEED_OF_RUN="" tier_release_check
 end_part
 IFS=,
 echo "[${parts[*]}]"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/internals/testing.md.
+# Simulates clusters with new seeds for DURATION (default 5m) or --count N runs, from SEED on. See docs/internals/testing.md.
 # With --fixed: four seeds twice, and one seed for each scenario, always the same. With --bugs: searches for the planted bugs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,6 +14,7 @@ seconds() {
 }
 
 duration="$(seconds "${DURATION:-5m}")"
+limit=(--seconds "$duration")
 seed="${SEED:-$(date +%s)000}"
 target="${CARGO_TARGET_DIR:-target}"
 # For the few seeds of the two options, an optimized build would take longer than it saves.
@@ -28,7 +29,8 @@ case "$*" in
     cargo build --locked --quiet --workspace --bin sim
     exec "$target/debug/sim" bugs
     ;;
-?*) echo "usage: simulate.sh [--fixed | --bugs]" >&2; exit 2 ;;
+"--count "*) limit=("$@") ;;
+?*) echo "usage: simulate.sh [--count N | --fixed | --bugs]" >&2; exit 2 ;;
 esac
 cargo build --profile sim --locked --quiet -p vaultdb-sim
-exec "$target/sim/sim" search --seed "$seed" --seconds "$duration"
+exec "$target/sim/sim" search --seed "$seed" "${limit[@]}"

@@ -1,47 +1,39 @@
 # shellcheck shell=bash
 # Runs the steps of scripts/test.sh with timeouts, and reports on them.
+#
+# A tier is a function that calls one of these for each step, with a name, a timeout in minutes and a command:
+#
+#   always      The later steps need this one, so it runs even if STEPS does not name it.
+#   waiting     The step leaves processors idle. It runs in the foreground.
+#   computing   The step would keep the processors busy. It runs after the computing steps before it, in the time that others leave.
+#   timed       The step measures time, or needs the whole machine. It runs alone, once all earlier steps have ended.
+#   beside      The step starts at once in the background.
+#
+# `collect` waits for all steps in the background.
 
 # A step that is interrupted gets this long to remove its containers and mounts.
 CLEANUP_SECONDS_MAX=60
 
-# always NAME MINUTES COMMAND...: the command may be a function. `timeout` signals its whole process group.
-always() {
-    local name="$1" minutes="$2" began=$SECONDS status=0 skips_before
-    skips_before="$(wc -l <"$SKIPPED_TESTS")"
-    rm -f "$PASSED/$name"
-    printf '\n== %s\n' "$name"
-    # It runs in the background because bash handles a signal during `wait`, but not during a command.
-    TEST_STEP="$name" timeout --signal INT --kill-after "$CLEANUP_SECONDS_MAX" "${minutes}m" \
-        bash -euo pipefail -c "$(declare -f); \"\$@\"" "$name" "${@:3}" </dev/null > >(tee -i "$RESULTS/$name.log") 2>&1 &
-    wait $! || status=$?
-    printf '%5d s  %s\n' $((SECONDS - began)) "$name" >>"$RESULTS/durations"
-    case "$status" in
-    0)
-        # A step that has skipped a test must run again, or the next report would not name the skip.
-        if [ "$(wc -l <"$SKIPPED_TESTS")" = "$skips_before" ]; then touch "$PASSED/$name"; fi
-        return
-        ;;
-    124) echo "$name: timed out after $minutes minutes" >>"$RESULTS/failed" ;;
-    *) echo "$name: exit code $status" >>"$RESULTS/failed" ;;
-    esac
-    # A CI service may keep only the end of the output, so the report repeats why Rust tests failed.
-    grep -a -A 12 "^thread .* panicked at" "$RESULTS/$name.log" >>"$RESULTS/panics" || true
+always() { run_step "$@"; }
+
+waiting() { if is_selected "$1"; then run_unless_passed "$@"; fi; }
+
+computing() {
+    is_selected "$1" || return 0
+    in_background run_after "$last_computing_job" "$@"
+    last_computing_job=$!
+    background+=("$1")
 }
 
-# A step that STEPS names runs even if it has passed before.
-step() {
-    if [[ -z "${STEPS:-}" && -e "$PASSED/$1" ]]; then
-        printf '%7s  %s\n' earlier "$1" >>"$RESULTS/durations"
-    elif [[ -z "${STEPS:-}" || " $STEPS " == *[[:space:]]"$1"[[:space:]]* ]]; then
-        always "$@"
-    fi
+timed() {
+    is_selected "$1" || return 0
+    collect
+    run_unless_passed "$@"
 }
 
 beside() {
-    (
-        trap 'stop_steps; exit 1' TERM HUP
-        step "$@"
-    ) >"$RESULTS/$1.beside" &
+    is_selected "$1" || return 0
+    in_background run_unless_passed "$@"
     background+=("$1")
 }
 
@@ -50,17 +42,86 @@ collect() {
     if [ -n "$(jobs -pr)" ]; then echo "waiting for the steps in the background, whose logs are in $RESULTS"; fi
     wait
     for name in "${background[@]}"; do
-        cat "$RESULTS/$name.beside"
-        rm "$RESULTS/$name.beside"
+        if [ -e "$RESULTS/$name.log" ]; then
+            printf '\n== %s\n' "$name"
+            cat "$RESULTS/$name.log"
+        fi
     done
     background=()
+    last_computing_job=""
 }
 
-# Ctrl-C does not reach the process groups of the steps. They get SIGINT, after which pytest cleans up. The subshells of `beside`
+is_selected() { [[ -z "${STEPS:-}" || " $STEPS " == *[[:space:]]"$1"[[:space:]]* ]]; }
+
+# The output goes only to the log of the step, which `collect` prints.
+in_background() {
+    (
+        trap 'stop_steps; exit 1' TERM HUP
+        "$@"
+    ) >/dev/null &
+}
+
+# run_after JOB NAME MINUTES COMMAND...
+run_after() {
+    if [ -n "$1" ]; then
+        tail --pid "$1" --sleep-interval 0.2 --follow /dev/null &
+        wait $!
+    fi
+    # With this policy, the kernel prefers every other process.
+    chrt --idle --pid 0 "$BASHPID"
+    run_unless_passed "${@:2}"
+}
+
+# The tier's script may replace these two, to remember steps that have passed. Both get the name of the step.
+has_passed() { false; }
+remember_pass() { true; }
+
+# A step that STEPS names runs even if it has passed before.
+run_unless_passed() {
+    if [ -z "${STEPS:-}" ] && has_passed "$1"; then
+        printf '%7s %9s  %s\n' earlier "" "$1" >>"$RESULTS/durations"
+        return
+    fi
+    run_step "$@"
+    # A step that has left a test out must run again, or the next report would not say so.
+    if [[ ! -e "$RESULTS/$1.failed" && ! -s "$RESULTS/$1.skipped" && ! -s "$RESULTS/$1.warnings" ]]; then remember_pass "$1"; fi
+}
+
+# The command may be a function. `timeout` signals its whole process group.
+run_step() {
+    local name="$1" minutes="$2" began=$SECONDS status=0
+    # The inner shell reports its processor time when it exits. The command has a subshell, so it cannot replace that trap.
+    local script="trap 'times >\"\$STEP_FILES.cpu\"' EXIT; (\"\$@\")"
+    printf '\n== %s\n' "$name"
+    # It runs in the background because bash handles a signal during `wait`, but not during a command.
+    TEST_STEP="$name" STEP_FILES="$RESULTS/$name" SKIPPED_TESTS="$RESULTS/$name.skipped" TEST_WARNINGS="$RESULTS/$name.warnings" \
+        timeout --signal INT --kill-after "$CLEANUP_SECONDS_MAX" "${minutes}m" \
+        bash -euo pipefail -c "$(declare -f); $script" "$name" "${@:3}" </dev/null > >(tee -i "$RESULTS/$name.log") 2>&1 &
+    wait $! || status=$?
+    printf '%5d s %7s s  %s\n' $((SECONDS - began)) "$(processor_seconds "$name")" "$name" >>"$RESULTS/durations"
+    case "$status" in
+    0) return ;;
+    124) echo "$name: timed out after $minutes minutes" >"$RESULTS/$name.failed" ;;
+    *) echo "$name: exit code $status" >"$RESULTS/$name.failed" ;;
+    esac
+    # A CI service may keep only the end of the output, so the report repeats why Rust tests failed.
+    grep -a -A 12 "^thread .* panicked at" "$RESULTS/$name.log" >"$RESULTS/$name.panics" || true
+}
+
+# The kernel adds the time of a process to that of the parent that waits for it. So containers and orphans are missing here.
+processor_seconds() {
+    awk -F '[ms ]+' '{ seconds += 60 * ($1 + $3) + $2 + $4 } END { printf "%.0f", seconds }' "$RESULTS/$1.cpu" 2>/dev/null || echo "?"
+}
+
+# This includes all processes of the machine. The file counts hundredths of a second.
+busy_seconds() { awk '$1 == "cpu" { printf "%.0f", ($2 + $3 + $4 + $7 + $8) / 100 }' /proc/stat; }
+
+# Ctrl-C does not reach the process groups of the steps. They get SIGINT, after which pytest cleans up. The subshells in the background
 # ignore that signal, and get SIGTERM.
 stop_steps() {
     local job
-    for job in $(jobs -pr); do
+    # The last job is stopped first. Otherwise a computing step would start when the one before it ends.
+    for job in $(jobs -pr | tac); do
         if grep -qsx timeout "/proc/$job/comm"; then kill -INT "$job"; else kill -TERM "$job"; fi || true
     done
     wait
@@ -69,50 +130,59 @@ stop_steps() {
 # check_step_names FUNCTION: with a misspelled name in STEPS, the run would pass without its test.
 check_step_names() {
     local name names
-    names="$(declare -f "$1" | awk '$1 ~ /^(always|step|beside)$/ { printf " %s", $2 }')"
+    names="$(declare -f "$1" | awk '$1 ~ /^(always|waiting|computing|timed|beside)$/ { printf " %s", $2 }')"
     for name in ${STEPS:-}; do
         [[ "$names " == *" $name "* ]] || { echo "there is no step \"$name\"; there are:$names" >&2; exit 2; }
     done
 }
 
+# lines_of SUFFIX: prints that file of all steps.
+lines_of() { find "$RESULTS" -name "*.$1" -print0 | sort --zero-terminated | xargs --null --no-run-if-empty cat; }
+
 report_failures() {
-    head -n 60 "$RESULTS/panics" | cut -c -300
-    sed 's/^/failed: /' "$RESULTS/failed"
+    lines_of panics | sed -n 1,60p | cut -c -300
+    lines_of failed | sed 's/^/failed: /'
 }
 
-report() {
+report_skips() {
     local name reason
-    printf '\n%s\n%5d s  in total\n\n' "$(cat "$RESULTS/durations")" "$SECONDS"
     while IFS=: read -r name reason; do
         echo "skipped: $name:$reason"
         if [ -n "${EXPECTED_SKIPS+is set}" ] && ! grep -qxF -- "$name" <<<"$EXPECTED_SKIPS"; then
-            echo "the skip of $name is not expected" >>"$RESULTS/failed"
+            echo "the skip of $name is not expected" >>"$RESULTS/skips.failed"
         fi
-    done < <(sort -u "$SKIPPED_TESTS")
-    [ -s "$SKIPPED_TESTS" ] || echo "nothing was skipped"
-    if [ -s "$RESULTS/failed" ]; then
+    done < <(lines_of skipped | sort -u)
+    [ -n "$(lines_of skipped)" ] || echo "nothing was skipped"
+}
+
+report_warnings() {
+    lines_of warnings | sed 's/^/warning: /'
+    # GitHub shows such a line on the page of the run, although the job passes.
+    if [ -n "${GITHUB_ACTIONS:-}" ]; then lines_of warnings | sed 's/^/::warning::/'; fi
+}
+
+report() {
+    printf '\n%7s %9s\n%s\n' elapsed CPU "$(cat "$RESULTS/durations")"
+    printf '%5d s %7d s  in total, on this whole machine\n\n' "$SECONDS" $(($(busy_seconds) - busy_seconds_before))
+    report_skips
+    report_warnings
+    if [ -n "$(lines_of failed)" ]; then
         report_failures
         exit 1
     fi
-    echo "all passed"
+    if [ -n "$(lines_of warnings)" ]; then echo "all that could run has passed"; else echo "all passed"; fi
 }
 
-# run_steps FUNCTION DIRECTORY [VERSION]: the directory gets the log of each step. With a version of the source, the run continues an
-# earlier one of that version that was interrupted or has failed.
+# run_steps FUNCTION DIRECTORY: the directory gets the log of each step. `report` then gives the result.
 run_steps() {
     RESULTS="$2"
     background=()
-    # Each test that cannot run here appends a line "NAME: REASON" to this file.
-    export SKIPPED_TESTS="$RESULTS/skipped"
+    last_computing_job=""
+    busy_seconds_before="$(busy_seconds)"
     rm -rf "$RESULTS"
-    PASSED="$RESULTS/passed"
-    if [ -n "${3:-}" ]; then PASSED="$RESULTS.passed/$3"; fi
-    mkdir -p "$RESULTS" "$PASSED"
-    touch "$SKIPPED_TESTS" "$RESULTS/panics" "$RESULTS/failed"
+    mkdir -p "$RESULTS"
+    touch "$RESULTS/durations"
     trap 'stop_steps; report_failures; exit 130' INT TERM HUP
     "$1"
     collect
-    report
-    # The next run has new seeds, so it begins anew.
-    if [ -z "${STEPS:-}" ]; then rm -r "$PASSED"; fi
 }

@@ -1,6 +1,7 @@
 """A tier passes only if its steps ran and passed."""
 
 import os
+import re
 import signal
 import subprocess
 import tempfile
@@ -8,61 +9,110 @@ import unittest
 from pathlib import Path
 
 LIB = Path(__file__).resolve().parents[1] / "lib"
+INHERITED = {name: os.environ[name] for name in ("PATH", "HOME", "CARGO_HOME", "RUSTUP_HOME") if name in os.environ}
 
 
-def run(steps, **variables):
+def run(steps, tree=None, **variables):
     script = f"""
-        . ./steps.sh
-        . ./skip.sh
+        for name in cache skip steps; do . "{LIB}/$name.sh"; done
+        if [ -e .git ]; then . "{LIB}/passed_steps.sh"; fi
+        inputs_of() {{ [ "$1" != unknown ] && describe_files "$1"; }}
         fails_midway() {{ false; true; }}
         tier() {{ {steps}; }}
         check_step_names tier
-        run_steps tier "${{FOLDER:-$0}}/results" "${{VERSION:-}}"
+        run_steps tier "$0/results"
+        report
     """
     with tempfile.TemporaryDirectory() as folder:
         return subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", script, folder], cwd=LIB, env={"PATH": os.environ["PATH"], **variables},
+            ["bash", "-euo", "pipefail", "-c", script, folder], cwd=tree or folder, env=INHERITED | variables,
             capture_output=True, text=True, timeout=120, check=False, start_new_session=True,
             preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
         )
 
 
 class Steps(unittest.TestCase):
+    def folder(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        return Path(folder.name)
+
     def test_failures_and_timeouts_are_reported_and_later_steps_run(self):
-        result = run("beside a 1 false; step b 1 fails_midway; step c 0.02 sleep 100; step d 1 true")
+        result = run("beside a 1 false; waiting b 1 fails_midway; waiting c 0.02 sleep 100; waiting d 1 true")
         self.assertEqual(result.returncode, 1)
         for line in ("failed: a: exit code 1", "failed: b: exit code 1", "failed: c: timed out", " s  d\n"):
             self.assertIn(line, result.stdout)
 
     def test_a_hangup_ends_the_steps_in_the_background_and_reports_earlier_failures(self):
+        trace = self.folder() / "trace"
         result = run("""
-            step a 1 false
+            waiting a 1 false
             beside b 1 sh -c 'echo $$ >"$0/pid"; exec sleep 100' "$0"
+            computing c 1 sleep 100
+            computing d 1 sh -c 'echo started >"$TRACE"'
             until [ -s "$0/pid" ]; do sleep 0.01; done
             cat "$0/pid" >&2
-            kill -HUP -- -$$""")
+            kill -HUP -- -$$""", TRACE=str(trace))
         self.assertEqual(result.returncode, 130)
         self.assertIn("failed: a: exit code 1", result.stdout)
         self.assertFalse(Path("/proc", result.stderr.split()[0]).exists())
+        self.assertFalse(trace.exists())
 
     def test_only_named_steps_run(self):
-        steps = "step etcd 1 false; step etcd-suite 1 true"
+        steps = "waiting etcd 1 false; waiting etcd-suite 1 true"
         for names, code in (("etcd-suite", 0), ("etcd-suite etcd", 1), ("etcd-suite\netcd", 1), ("suite", 2)):
             self.assertEqual(run(steps, STEPS=names).returncode, code, names)
 
     def test_a_skip_fails_only_where_it_is_unexpected(self):
         for variables, code in (({}, 0), ({"EXPECTED_SKIPS": "demo\npods"}, 0), ({"EXPECTED_SKIPS": ""}, 1)):
-            result = run("step pods 1 skip 'no root'", **variables)
+            result = run("waiting pods 1 skip 'no root'", **variables)
             self.assertEqual(result.returncode, code, variables)
             self.assertIn("skipped: pods: no root", result.stdout)
 
-    def test_a_run_continues_with_the_steps_that_have_not_passed_on_this_version(self):
-        with tempfile.TemporaryDirectory() as folder:
-            def started(last, version, **variables):
-                steps = f"always a 1 true; step b 1 true; step c 1 skip why; step d 1 {last}"
-                lines = run(steps, FOLDER=folder, VERSION=version, **variables).stdout.splitlines()
-                return "".join(line[3:] for line in lines if line.startswith("== "))
+    def test_a_failed_computing_step_fails_the_run_and_the_next_one_runs(self):
+        result = run("computing a 1 false; computing b 1 echo output of b")
+        self.assertEqual(result.returncode, 1)
+        for line in ("failed: a: exit code 1", "output of b"):
+            self.assertIn(line, result.stdout)
 
-            self.assertEqual([started("false", version) for version in ("1", "1", "2", "", "")], ["abcd", "acd", "abcd", "abcd", "abcd"])
-            self.assertEqual(started("false", "1", STEPS="b"), "ab")
-            self.assertEqual([started("true", "1") for _ in range(2)], ["acd", "abcd"])
+    def test_computing_steps_run_in_order_beside_waiting_ones_and_timed_ones_run_alone(self):
+        trace = self.folder() / "trace"
+        result = run("""
+            computing a 1 sh -c 'until grep -qs waiting "$TRACE"; do sleep 0.01; done; sleep 0.3; echo first >>"$TRACE"'
+            computing b 1 sh -c 'chrt --pid $$ | grep -o SCHED_IDLE >>"$TRACE"'
+            waiting c 1 sh -c 'echo waiting >>"$TRACE"'
+            timed d 1 sh -c 'echo timed >>"$TRACE"'""", TRACE=str(trace))
+        self.assertEqual(result.returncode, 0, result.stdout)
+        self.assertEqual(trace.read_text().split(), ["waiting", "first", "SCHED_IDLE", "timed"])
+
+    def test_the_report_has_the_processor_time_of_each_step(self):
+        result = run("waiting busy 1 python3 -c 'import time\nwhile time.process_time() < 0.6: pass'; waiting idle 1 true")
+        seconds = {name: int(cpu) for cpu, name in re.findall(r"(?m)^ *\d+ s +(\d+) s  (\w+)$", result.stdout)}
+        self.assertGreater(seconds["busy"], seconds["idle"])
+
+    def test_unavailable_packages_are_reported_but_fail_no_run(self):
+        result = run("waiting suite 1 unavailable 'no download'", EXPECTED_SKIPS="", GITHUB_ACTIONS="true")
+        self.assertEqual(result.returncode, 0)
+        for line in ("\nwarning: suite did not run: no download", "\n::warning::suite did not run"):
+            self.assertIn(line, result.stdout)
+        self.assertNotIn("all passed", result.stdout)
+
+    def test_a_step_is_left_out_only_if_it_has_passed_with_the_same_inputs(self):
+        tree, cache = self.folder(), self.folder()
+        subprocess.run(["git", "init", "--quiet", tree], check=True, timeout=60)
+
+        def started(steps, **variables):
+            lines = run(steps, tree, XDG_CACHE_HOME=str(cache), **variables).stdout.splitlines()
+            return sorted(line[3:] for line in lines if line.startswith("== "))
+
+        incomplete = "always a 1 true; waiting b 1 false; waiting c 1 skip why; waiting d 1 unavailable why; waiting unknown 1 true"
+        for _ in range(2):
+            self.assertEqual(started(incomplete), ["a", "b", "c", "d", "unknown"])
+        steps = "waiting e 1 true; computing f 1 true"
+        self.assertEqual([started(steps), started(steps)], [["e", "f"], []])
+        self.assertEqual(started(steps, STEPS="e"), ["e"])
+        self.assertEqual(started(steps, RUSTFLAGS="-g"), ["e", "f"])
+        (tree / "f").write_text("changed")
+        self.assertEqual(started(steps), ["f"])
+        # This step edits its own input, so the new content has not been tested.
+        self.assertEqual([started("waiting g 1 touch g") for _ in range(3)], [["g"], ["g"], []])

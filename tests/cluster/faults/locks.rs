@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::core::backup::restore;
 use crate::support::commands::{client, input, succeeds};
+use crate::support::dice::seed;
 use crate::support::lock_holders::{check, Holding, LockHolders, TTL};
 use crate::support::page::{can_walk, page, walk};
 use crate::support::{eventually, Cluster, Plan, Request};
@@ -43,7 +44,7 @@ fn wait_all_ended(cluster: &Cluster, prefix: &str) {
 fn a_lock_has_one_holder_under_faults() {
     let mut cluster = Cluster::start_plan(&Plan { links: true, ..Plan::nodes(5) });
     let links = cluster.links.clone().unwrap();
-    let holders = LockHolders::start(&cluster);
+    let holders = LockHolders::start(&cluster, seed());
     let from_leader =
         |cluster: &Cluster| -> Vec<usize> { (0..5).cycle().skip(cluster.leader()).take(5).collect() };
     wait_progress(&holders);
@@ -77,7 +78,7 @@ fn a_lock_has_one_holder_under_faults() {
 fn keepalives_without_effect_are_found() {
     let env = vec![("VAULT_FAILPOINT", "lease-unrenewed:1".into())];
     let cluster = Cluster::start_plan(&Plan { env, ..Plan::nodes(1) });
-    let holders = LockHolders::start(&cluster);
+    let holders = LockHolders::start(&cluster, seed());
     eventually("the check fails", LIMIT, || check(&holders.holdings()).err().ok_or("it passes".into()));
     holders.stop();
 }

@@ -38,7 +38,8 @@ pub fn skip(what: &str, why: &str) {
     let line = format!("{what}: {} ({test})\n", why.replace('\n', " "));
     eprint!("skipped: {line}");
     if let Some(path) = std::env::var_os("SKIPPED_TESTS") {
-        let mut file = File::options().append(true).open(path).expect("the list of skipped tests");
+        let mut file =
+            File::options().create(true).append(true).open(path).expect("the list of skipped tests");
         file.write_all(line.as_bytes()).expect("a line in the list of skipped tests");
     }
 }

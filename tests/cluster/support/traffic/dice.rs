@@ -44,6 +44,7 @@ impl Dice {
 }
 
 /// The seed of this run, printed so that the run can be repeated. It is fixed unless `VAULTDB_TEST_SEED` is set.
+/// Call it only in a file with tests, because `scripts/seeded-tests.sh` finds them that way.
 pub fn seed() -> u64 {
     let seed = number_from_env("VAULTDB_TEST_SEED").unwrap_or(SEED_DEFAULT);
     println!("VAULTDB_TEST_SEED={seed}");

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::{json, Value};
 
-use crate::support::{dice, Client, Cluster, Dice, Request};
+use crate::support::{Client, Cluster, Dice, Request};
 
 pub const TTL: Duration = Duration::from_secs(2);
 const LOCKS: u64 = 4;
@@ -60,11 +60,11 @@ pub struct LockHolders {
 }
 
 impl LockHolders {
-    pub fn start(cluster: &Cluster) -> Self {
+    pub fn start(cluster: &Cluster, seed: u64) -> Self {
         for lock in 0..LOCKS {
             cluster.must_put(0, &format!("register/{lock}"), "");
         }
-        let (shared, seed) = (Arc::<Shared>::default(), dice::seed());
+        let shared = Arc::<Shared>::default();
         let spawn = |number| {
             let (nodes, dice) =
                 (cluster.ports().into_iter().map(Client::new).collect(), Dice::new(seed ^ number));
