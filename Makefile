@@ -26,7 +26,7 @@ install-deps: ## Install missing build dependencies (a C++ compiler, libclang)
 
 .PHONY: build
 build: install-deps ## Build the optimized binary, target/release/vaultdb
-	@scripts/cached-dependencies.sh restore release
+	@scripts/cached-dependencies.sh restore release >/dev/null
 	@cargo build --release --locked --bin vaultdb
 
 .PHONY: build-pgo
@@ -36,7 +36,7 @@ build-pgo: ## Build target/pgo/vaultdb with profile-guided optimization, as for 
 .PHONY: build-dev
 build-dev: install-deps
 	@[ -e "$(BINARY)" ] || echo "The first build takes 5 to 12 minutes on two cores. Later builds compile only what has changed."
-	@scripts/cached-dependencies.sh restore debug
+	@scripts/cached-dependencies.sh restore debug >/dev/null
 	@cargo build --locked --bin vaultdb
 
 .PHONY: given-binary

@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
-# Shares compiled dependencies between checkouts: scripts/cached-dependencies.sh restore|save FOLDER...
+# Shares compiled dependencies between checkouts. The crates of the workspace are never stored, so every checkout compiles its own source.
 #
-# A folder is that of a profile in the target directory, such as debug or release. `restore` creates it from the cache, unless it
-# exists. `save` stores its dependencies. The crates of the workspace are never stored, so every checkout compiles its own source.
+#   cached-dependencies.sh restore FOLDER...   creates each folder of a profile, such as debug, from the cache, unless the folder exists
+#   cached-dependencies.sh save ENTRY...       stores the dependencies of the folders that `restore` has created and printed as entries
+#
+# Cargo does not notice every change of a compiler. So a run stores only folders that it has created itself: nobody knows what else has
+# been built in an older one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # The cache needs GNU's tools.
@@ -10,8 +13,6 @@ cd "$(dirname "$0")/.."
 . scripts/lib/cache.sh
 
 TARGET="${CARGO_TARGET_DIR:-target}"
-# This file in a folder names the entry for which the folder was created.
-ENTRY_FILE=.cache-entry
 # This file lists what the folder had when it was last stored.
 UNITS_FILE=.cache-units
 
@@ -21,7 +22,7 @@ describe_workspace() {
     cat Cargo.lock Cargo.toml "${manifests[@]}" scripts/cached-dependencies.sh
 }
 
-entry_for() { echo "dependencies-$1-$({ describe_toolchain; describe_build_scripts; describe_workspace; } | digest)"; }
+entry_for() { echo "dependencies-$1@$({ describe_toolchain; describe_build_scripts; describe_workspace; } | digest)"; }
 
 # units_in DIRECTORY: prints NAME-HASH for each compilation of a package that the lock file takes from a registry.
 units_in() {
@@ -42,6 +43,8 @@ restore() {
     [ ! -e "$directory" ] || return 0
     entry="$(entry_for "$1")"
     mkdir -p "$TARGET"
+    # Backup programs leave out a directory with this file. Cargo writes it only if it creates the directory itself.
+    [ -e "$TARGET/CACHEDIR.TAG" ] || echo "Signature: 8a477f597d28d172789f06886806bc55" >"$TARGET/CACHEDIR.TAG"
     unpacked="$directory.$$"
     rm -rf "$unpacked"
     mkdir "$unpacked"
@@ -50,17 +53,18 @@ restore() {
     else
         find "$unpacked" -mindepth 1 -delete
     fi
-    echo "$entry" >"$unpacked/$ENTRY_FILE"
     # Another build may have created the directory meanwhile.
-    mv --no-target-directory "$unpacked" "$directory" 2>/dev/null || rm -rf "$unpacked"
+    if mv --no-target-directory "$unpacked" "$directory" 2>/dev/null; then echo "$entry"; else rm -rf "$unpacked"; fi
 }
 
 save() (
-    local directory="$TARGET/$1" entry units files
+    local entry="$1" folder directory units files
+    folder="${entry#dependencies-}"
+    folder="${folder%@*}"
+    directory="$TARGET/$folder"
     [ -d "$directory/.fingerprint" ] || return 0
-    entry="$(entry_for "$1")"
-    # Cargo does not notice every change that the name covers. A folder from before such a change may have outdated files.
-    [ "$(cat "$directory/$ENTRY_FILE" 2>/dev/null)" = "$entry" ] || return 0
+    # The lock file or a compiler may have changed during the run.
+    [ "$(entry_for "$folder")" = "$entry" ] || return 0
     # Cargo holds this lock during a build.
     exec 9>>"$directory/.cargo-lock"
     flock 9
@@ -73,6 +77,6 @@ save() (
 )
 
 case "${1:-}" in
-restore | save) for folder in "${@:2}"; do "$1" "$folder"; done ;;
-*) echo "usage: cached-dependencies.sh restore|save FOLDER..." >&2; exit 2 ;;
+restore | save) for argument in "${@:2}"; do "$1" "$argument"; done ;;
+*) echo "usage: cached-dependencies.sh restore FOLDER... | save ENTRY..." >&2; exit 2 ;;
 esac

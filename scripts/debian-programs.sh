@@ -45,7 +45,9 @@ if [ ! -d "$unpacked" ]; then
     echo "deb [signed-by=$keyring] $mirror $suite main" >sources.list
     # The hooks of the system's configuration would update or clean the system's caches.
     printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success >apt.conf
+    # A download that hangs must fail before the timeout of a test step does.
     apt=(
+        timeout --foreground 10m
         apt-get -qq -c apt.conf -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$work/lists"
         -o Dir::State::Status=/dev/null -o "Dir::Cache=$work" -o Acquire::Languages=none -o "APT::Sandbox::User=$(id -un)"
     )

@@ -29,7 +29,7 @@ tier_test_more() {
     waiting   script-tests      5 python_tests scripts/tests scripts/demo/tests tests/peer_suites
     waiting   unit             15 cargo_test --workspace --lib --bins
     waiting   doc-tests        10 cargo_test --doc
-    # These lock the directory of the development build. They come after the gate, when the cluster tests no longer need that lock.
+    # Cargo locks the development build while it compiles these. They wait for `cost`, so they do not delay the start of `cluster`.
     computing start-model      60 cargo_test --test start_model
     computing simulator        60 scripts/simulate.sh --fixed
     computing clippy           60 cargo clippy --workspace --all-targets --locked -- -D warnings
@@ -108,8 +108,8 @@ inputs_of() {
     esac
     describe_files scripts "${files[@]}"
     echo "seed ${SEED:-new}"
-    # A step that names only its own folder learns of the source through the binary.
-    if [[ "${files[0]}" != . || -n "$GIVEN_BINARY" ]]; then
+    # The source determines the binary. So the binary counts only if it was given, or if the files leave the source out.
+    if [[ -n "$GIVEN_BINARY" || "${files[0]}" != . ]]; then
         binary="$(release_binary)" || return
         digest <"$binary"
     fi
@@ -216,11 +216,11 @@ export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
 check_step_names "tier_${TIER/-/_}"
 # The step `programs` cannot ask for a password, and STEPS may leave it out.
 if [[ "$TIER" != test && (-t 0 || -n "${STEPS:-}") ]]; then scripts/install-deps.sh "--$TIER" || true; fi
-# A CI service sets this variable. Its runs skip nothing, and neither does a run outside of a clone.
-if [[ "$TIER" == release-check && -z "${CI:-}" && -e .git ]]; then . scripts/lib/passed_steps.sh; fi
+# Only git can tell the files of the project from those that builds have left.
+if [[ "$TIER" == release-check && -e .git ]]; then . scripts/lib/passed_steps.sh; fi
 
-scripts/cached-dependencies.sh restore "${profiles[@]}"
+entries="$(scripts/cached-dependencies.sh restore "${profiles[@]}")"
 run_steps "tier_${TIER/-/_}" "$TEST_TARGET/test-results/$TIER"
 # `make test` stores nothing, so whoever only tries VaultDB gets no large cache.
-if [ "$TIER" != test ]; then scripts/cached-dependencies.sh save "${profiles[@]}"; fi
+if [ "$TIER" != test ]; then scripts/cached-dependencies.sh save $entries || true; fi
 report

@@ -5,6 +5,10 @@
 
 CACHE=${XDG_CACHE_HOME:-~/.cache}/vaultdb/results
 CACHE_MIB_MAX="${CACHE_MIB_MAX:-4096}"
+if [[ ! "$CACHE_MIB_MAX" =~ ^(0|[1-9][0-9]{0,8})$ ]]; then
+    echo "CACHE_MIB_MAX is \"$CACHE_MIB_MAX\", but must be a number of MiB, such as 4096" >&2
+    exit 2
+fi
 # A temporary file of this age belongs to a process that was killed.
 CACHE_TEMPORARY_MINUTES_MAX=60
 

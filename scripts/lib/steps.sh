@@ -9,30 +9,36 @@
 #   timed       The step measures time, or needs the whole machine. It runs alone, once all earlier steps have ended.
 #   beside      The step starts at once in the background.
 #
-# `collect` waits for all steps in the background.
+# `collect` waits for all steps in the background. A tier passes only if each of its steps has left a record that it passed.
 
 # A step that is interrupted gets this long to remove its containers and mounts.
 CLEANUP_SECONDS_MAX=60
 
-always() { run_step "$@"; }
+always() {
+    expected+=("$1")
+    run_step "$@"
+}
 
-waiting() { if is_selected "$1"; then run_unless_passed "$@"; fi; }
+waiting() {
+    select_step "$1" || return 0
+    run_unless_passed "$@"
+}
 
 computing() {
-    is_selected "$1" || return 0
+    select_step "$1" || return 0
     in_background run_after "$last_computing_job" "$@"
     last_computing_job=$!
     background+=("$1")
 }
 
 timed() {
-    is_selected "$1" || return 0
+    select_step "$1" || return 0
     collect
     run_unless_passed "$@"
 }
 
 beside() {
-    is_selected "$1" || return 0
+    select_step "$1" || return 0
     in_background run_unless_passed "$@"
     background+=("$1")
 }
@@ -51,7 +57,11 @@ collect() {
     last_computing_job=""
 }
 
-is_selected() { [[ -z "${STEPS:-}" || " $STEPS " == *[[:space:]]"$1"[[:space:]]* ]]; }
+# select_step NAME: fails if STEPS leaves the step out. Otherwise the report expects its result.
+select_step() {
+    [[ -z "${STEPS:-}" || " $STEPS " == *[[:space:]]"$1"[[:space:]]* ]] || return
+    expected+=("$1")
+}
 
 # The output goes only to the log of the step, which `collect` prints.
 in_background() {
@@ -72,19 +82,27 @@ run_after() {
     run_unless_passed "${@:2}"
 }
 
-# The tier's script may replace these two, to remember steps that have passed. Both get the name of the step.
+# passed_steps.sh replaces these, to remember the steps that have passed.
+entry_of_pass() { false; }
 has_passed() { false; }
+forget_passes() { true; }
 remember_pass() { true; }
 
-# A step that STEPS names runs even if it has passed before.
 run_unless_passed() {
-    if [ -z "${STEPS:-}" ] && has_passed "$1"; then
-        printf '%7s %9s  %s\n' earlier "" "$1" >>"$RESULTS/durations"
+    local name="$1" entry
+    entry="$(entry_of_pass "$name")" || entry=""
+    if [ -n "$entry" ] && has_passed "$entry"; then
+        printf '%7s %9s  %s\n' earlier "" "$name" >>"$RESULTS/durations"
+        touch "$RESULTS/$name.passed"
         return
     fi
+    # If the step fails now, such as with a new seed, no earlier pass may hide that from the next run.
+    forget_passes "$name"
     run_step "$@"
     # A step that has left a test out must run again, or the next report would not say so.
-    if [[ ! -e "$RESULTS/$1.failed" && ! -s "$RESULTS/$1.skipped" && ! -s "$RESULTS/$1.warnings" ]]; then remember_pass "$1"; fi
+    if [[ -n "$entry" && -e "$RESULTS/$name.passed" && ! -s "$RESULTS/$name.skipped" && ! -s "$RESULTS/$name.warnings" ]]; then
+        remember_pass "$name" "$entry"
+    fi
 }
 
 # The command may be a function. `timeout` signals its whole process group.
@@ -96,11 +114,11 @@ run_step() {
     # It runs in the background because bash handles a signal during `wait`, but not during a command.
     TEST_STEP="$name" STEP_FILES="$RESULTS/$name" SKIPPED_TESTS="$RESULTS/$name.skipped" TEST_WARNINGS="$RESULTS/$name.warnings" \
         timeout --signal INT --kill-after "$CLEANUP_SECONDS_MAX" "${minutes}m" \
-        bash -euo pipefail -c "$(declare -f); $script" "$name" "${@:3}" </dev/null > >(tee -i "$RESULTS/$name.log") 2>&1 &
+        bash -euo pipefail -c "$(declare -f); $script" "$name" "${@:3}" </dev/null {results_lock}>&- > >(tee -i "$RESULTS/$name.log") 2>&1 &
     wait $! || status=$?
     printf '%5d s %7s s  %s\n' $((SECONDS - began)) "$(processor_seconds "$name")" "$name" >>"$RESULTS/durations"
     case "$status" in
-    0) return ;;
+    0) touch "$RESULTS/$name.passed"; return ;;
     124) echo "$name: timed out after $minutes minutes" >"$RESULTS/$name.failed" ;;
     *) echo "$name: exit code $status" >"$RESULTS/$name.failed" ;;
     esac
@@ -161,13 +179,22 @@ report_warnings() {
     if [ -n "${GITHUB_ACTIONS:-}" ]; then lines_of warnings | sed 's/^/::warning::/'; fi
 }
 
+# A step in the background may end without a word, such as on a full disk.
+unfinished_steps() {
+    local name
+    for name in "${expected[@]}"; do
+        if [[ ! -e "$RESULTS/$name.passed" && ! -s "$RESULTS/$name.failed" ]]; then echo "failed: $name: it has left no result"; fi
+    done
+}
+
 report() {
     printf '\n%7s %9s\n%s\n' elapsed CPU "$(cat "$RESULTS/durations")"
     printf '%5d s %7d s  in total, on this whole machine\n\n' "$SECONDS" $(($(busy_seconds) - busy_seconds_before))
     report_skips
     report_warnings
-    if [ -n "$(lines_of failed)" ]; then
+    if [[ -n "$(lines_of failed)" || -n "$(unfinished_steps)" ]]; then
         report_failures
+        unfinished_steps
         exit 1
     fi
     if [ -n "$(lines_of warnings)" ]; then echo "all that could run has passed"; else echo "all passed"; fi
@@ -176,9 +203,13 @@ report() {
 # run_steps FUNCTION DIRECTORY: the directory gets the log of each step. `report` then gives the result.
 run_steps() {
     RESULTS="$2"
+    expected=()
     background=()
     last_computing_job=""
     busy_seconds_before="$(busy_seconds)"
+    mkdir -p "${RESULTS%/*}"
+    exec {results_lock}>"$RESULTS.lock"
+    flock --nonblock "$results_lock" || { echo "another run writes to $RESULTS; wait for it, or stop it" >&2; exit 2; }
     rm -rf "$RESULTS"
     mkdir -p "$RESULTS"
     touch "$RESULTS/durations"

@@ -9,7 +9,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 SECONDS_MAX = 120
-COPIED = ["rust-toolchain.toml", "scripts/lib/cache.sh", "scripts/cached-dependencies.sh", "scripts/previous-release.sh"]
+SCRIPT = "scripts/cached-dependencies.sh"
+COPIED = ["rust-toolchain.toml", "scripts/lib/cache.sh", SCRIPT, "scripts/previous-release.sh"]
 MANIFEST = """
 [package]
 name = "vaultdb-kv"
@@ -99,15 +100,14 @@ class Workspaces(unittest.TestCase):
 
 
 class Dependencies(Workspaces):
-    def build(self, checkout, **variables):
+    def build(self, checkout, before_saving="true", **variables):
         """Returns the crates that were compiled."""
-        self.run_in(checkout, "scripts/cached-dependencies.sh", "restore", "debug", **variables)
-        output = self.run_in(checkout, "cargo", "build", "--locked", **variables)
-        self.run_in(checkout, "scripts/cached-dependencies.sh", "save", "debug", **variables)
+        script = f'entries="$({SCRIPT} restore debug)"; cargo build --locked; {before_saving}; {SCRIPT} save $entries'
+        output = self.run_in(checkout, "bash", "-euc", script, **variables)
         return [line.split()[1] for line in output.splitlines() if line.split()[0] == "Compiling"]
 
     def is_served(self, checkout, **variables):
-        self.run_in(checkout, "scripts/cached-dependencies.sh", "restore", "debug", **variables)
+        self.run_in(checkout, SCRIPT, "restore", "debug", **variables)
         return (checkout / "target/debug/deps").exists()
 
     def test_a_second_checkout_compiles_only_the_workspace(self):
@@ -137,11 +137,16 @@ class Dependencies(Workspaces):
         write(self.folder / ".cargo/config.toml", '[build]\nrustflags = ["-C", "opt-level=1"]')
         self.assertFalse(self.is_served(self.check_out()))
 
-    def test_a_folder_from_before_a_change_is_not_stored_for_it(self):
+    def test_a_folder_that_the_run_has_not_created_is_not_stored(self):
         checkout = self.check_out()
-        self.build(checkout)
-        self.assertEqual(self.build(checkout, ROCKSDB_PIECES="0"), [], "Cargo does not notice this change")
-        self.assertFalse(self.is_served(self.check_out(), ROCKSDB_PIECES="0"))
+        self.run_in(checkout, SCRIPT, "restore", "debug")
+        self.run_in(checkout, "cargo", "build", VAULTDB_CXX="another")
+        self.assertEqual(self.build(checkout), [], "Cargo does not notice the other compiler")
+        self.assertFalse(self.is_served(self.check_out()))
+
+    def test_nothing_is_stored_if_a_flag_changes_during_the_run(self):
+        self.build(self.check_out(), before_saving="echo opt-level = 1 >>Cargo.toml")
+        self.assertFalse(self.cache.exists())
 
     def test_a_damaged_entry_is_built_and_stored_again(self):
         self.build(self.check_out())

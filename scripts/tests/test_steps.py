@@ -16,7 +16,7 @@ def run(steps, tree=None, **variables):
     script = f"""
         for name in cache skip steps; do . "{LIB}/$name.sh"; done
         if [ -e .git ]; then . "{LIB}/passed_steps.sh"; fi
-        inputs_of() {{ [ "$1" != unknown ] && describe_files "$1"; }}
+        inputs_of() {{ [ "$1" != unknown ] && describe_files "$1" && {{ cat "${{BINARY:-}}" 2>/dev/null || true; }}; }}
         fails_midway() {{ false; true; }}
         tier() {{ {steps}; }}
         check_step_names tier
@@ -111,8 +111,28 @@ class Steps(unittest.TestCase):
         steps = "waiting e 1 true; computing f 1 true"
         self.assertEqual([started(steps), started(steps)], [["e", "f"], []])
         self.assertEqual(started(steps, STEPS="e"), ["e"])
+        self.assertEqual(started(steps, CI="true"), ["e", "f"])
+        for change in (lambda file: file.write_text("changed"), lambda file: file.chmod(0o700)):
+            change(tree / "f")
+            self.assertEqual(started(steps), ["f"])
         self.assertEqual(started(steps, RUSTFLAGS="-g"), ["e", "f"])
-        (tree / "f").write_text("changed")
-        self.assertEqual(started(steps), ["f"])
-        # This step edits its own input, so the new content has not been tested.
-        self.assertEqual([started("waiting g 1 touch g") for _ in range(3)], [["g"], ["g"], []])
+
+        # A later failure counts, even with other inputs.
+        started(steps)
+        started("waiting e 1 false", CI="true", RUSTFLAGS="-g")
+        self.assertEqual(started(steps), ["e"])
+
+        # The first of these steps takes an edit back, and the second changes an input outside of the tree.
+        for command in ("touch f", f"sh -c 'echo new >>{cache}/binary'"):
+            self.assertEqual(started(f"waiting g 1 {command}", BINARY=f"{cache}/binary"), ["g"])
+            self.assertEqual(list(cache.rglob("passed-g@*")), [])
+
+    def test_a_step_that_leaves_no_result_fails_the_run(self):
+        result = run("chrt() { false; }; computing a 1 true; waiting b 1 true")
+        self.assertEqual(result.returncode, 1)
+        self.assertIn("failed: a: it has left no result", result.stdout)
+
+    def test_a_second_run_does_not_erase_the_results_of_the_first(self):
+        result = run("""waiting a 1 false; (run_steps true "$RESULTS") || echo "exit code $?" """)
+        for line in ("exit code 2", "failed: a: exit code 1"):
+            self.assertIn(line, result.stdout)

@@ -104,9 +104,9 @@ def main() -> int:
 
     try:
         tests = build.tests()
-    except (BuildFailed, OSError, subprocess.SubprocessError) as error:
+    except (BuildFailed, FileNotFoundError, subprocess.SubprocessError) as error:
         print(error, flush=True)
-        return leave_out("unavailable", "the suite does not compile with today's packages of Debian unstable")
+        return leave_out("unavailable", "the suite does not compile; adapt tests/peer_suites to today's packages of Debian unstable")
     if not isolated(["true"], HERE, build.output / "namespaces", {}, seconds_max=60):
         return leave_out("skip", "cannot create namespaces: " + " ".join((build.output / "namespaces").read_text().split()))
 

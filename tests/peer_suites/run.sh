@@ -8,8 +8,7 @@ cd "$(dirname "$0")/../.."
 . scripts/lib/skip.sh
 
 packages=(golang-go golang-k8s-apiserver-dev golang-k8s-client-go-dev golang-etcd-server-dev golang-github-stretchr-testify-dev)
-# A download that hangs must end before the step does, whose timeout would stop a release.
-programs="$(timeout --foreground 10m scripts/debian-programs.sh --go unstable "${packages[@]}")" ||
+programs="$(scripts/debian-programs.sh --go unstable "${packages[@]}")" ||
     unavailable "the packages of Debian unstable cannot be downloaded"
 exec python3 -B tests/peer_suites/run.py --vaultdb "$binary" --debian "${programs%/usr/bin}" \
     --output "$(realpath -m "${CARGO_TARGET_DIR:-target}")/peer-suites" "$@"

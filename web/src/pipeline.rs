@@ -222,27 +222,28 @@ impl Pipeline {
         head_timeout: Duration,
     ) -> impl Future<Output = F::Output> {
         let mut server = Box::pin(server);
-        let (mut first_timer, mut head_timer) = (None, None);
+        let (mut first_head_timer, mut later_head_timer) = (None, None);
         poll_fn(move |cx| {
             let result = server.as_mut().poll(cx);
             self.count_again();
             if self.0.heads.get() < WAITING_MAX && !self.has_enough_bytes() && self.0.holds_back.take() {
                 cx.waker().wake_by_ref();
             }
-            if result.is_pending() && self.0.connection_data.get().is_none() {
-                let timer = first_timer.get_or_insert_with(|| Box::pin(sleep(head_timeout)));
+            let awaits_first_request = self.0.connection_data.get().is_none();
+            if result.is_pending() && awaits_first_request {
+                let timer = first_head_timer.get_or_insert_with(|| Box::pin(sleep(head_timeout)));
                 if timer.as_mut().poll(cx).is_ready() && !self.0.is_overdue.replace(true) {
                     // The connection answers when actix-http next reads from it.
                     cx.waker().wake_by_ref();
                 }
                 return result;
             }
-            first_timer = None;
+            first_head_timer = None;
             if result.is_ready() || !self.0.is_idle.get() || self.owes_answer() || !self.0.has_part.get() {
-                head_timer = None;
+                later_head_timer = None;
                 return result;
             }
-            let timer = head_timer.get_or_insert_with(|| Box::pin(sleep(head_timeout)));
+            let timer = later_head_timer.get_or_insert_with(|| Box::pin(sleep(head_timeout)));
             timer.as_mut().poll(cx).map(|()| Err(DispatchError::SlowRequestTimeout))
         })
     }
