@@ -115,7 +115,7 @@ fn an_election_is_a_wait_for_the_leader_also_on_the_node_that_wins_it() {
 
 #[test]
 fn a_large_range_is_slow_to_read_but_a_wait_that_was_asked_for_is_not_slow() {
-    let cluster = start(1, "5ms");
+    let mut cluster = start(1, "5ms");
     let revision = cluster.must_put(0, "quiet", "");
     cluster.get(0, "quiet", &format!("changed_since={revision}&timeout=100ms"));
     cluster.get(0, "quiet", "min_revision=99&timeout=100ms");
@@ -129,8 +129,13 @@ fn a_large_range_is_slow_to_read_but_a_wait_that_was_asked_for_is_not_slow() {
     });
     assert!(!cluster.nodes[0].log_text().contains("hidden-text"));
 
-    // The timeout is far too short for this page. The entry must not blame the confirmation of the read.
-    let hasty = Request::get("/v1/kv?prefix=gr&limit=10000&timeout=6ms");
+    // A fast processor reads the next page within 5 ms, so its timeout and the threshold must be well below that.
+    cluster.nodes[0].terminate();
+    cluster.nodes[0].env.push(("VAULTDB_SLOW_REQUEST_MS", "1ms".into()));
+    cluster.restart(0);
+    cluster.wait_formed();
+    // The entry must not blame the confirmation of the read.
+    let hasty = Request::get("/v1/kv?prefix=gr&limit=10000&timeout=2ms");
     let entry = expect_stage(&cluster, "\"gr\"*", "reading", || drop(cluster.send(0, &hasty)));
     assert_eq!(entry["status"], 503, "{entry}");
 }
