@@ -4,9 +4,9 @@
 # The name of an entry contains a hash of all that affects its content. So an entry is never outdated, and any entry may be deleted.
 
 CACHE=${XDG_CACHE_HOME:-~/.cache}/vaultdb/results
-CACHE_MIB_MAX="${CACHE_MIB_MAX:-4096}"
+CACHE_MIB_MAX="${CACHE_MIB_MAX:-8192}"
 if [[ ! "$CACHE_MIB_MAX" =~ ^(0|[1-9][0-9]{0,8})$ ]]; then
-    echo "CACHE_MIB_MAX is \"$CACHE_MIB_MAX\", but must be a number of MiB, such as 4096" >&2
+    echo "CACHE_MIB_MAX is \"$CACHE_MIB_MAX\", but must be a number of MiB, such as 8192" >&2
     exit 2
 fi
 # A temporary file of this age belongs to a process that was killed.

@@ -39,6 +39,7 @@ fn make_clone(dir: &Path) {
     fs::write(dir.join("Makefile"), include_str!("../../../Makefile")).unwrap();
     let stand_ins = [
         ("scripts/install-deps.sh", ""),
+        ("scripts/cached-dependencies.sh", ""),
         ("bin/cargo", CARGO),
         ("bin/vaultdb", NOT_FOUND),
         ("prebuilt", PREBUILT),
