@@ -49,8 +49,9 @@ tier_release_check() {
     always    build            60 cargo test --locked --no-run
     waiting   previous-release 40 scripts/previous-release.sh
     collect
-    # The steps that use the development build run while the release is built.
-    computing release          60 release_binary
+    # The steps that use the development build run while the release is built. Its link takes minutes on one processor, so the
+    # computing steps do not wait for it.
+    beside    release          60 release_binary
     waiting   workflow         10 check_workflow
     waiting   parsers           5 scripts/check_parsers.py
     waiting   publish          15 deploy/tests/publish.sh
@@ -66,21 +67,23 @@ tier_release_check() {
     waiting   demo             20 on_debug demo --processes --fast
     waiting   demo-containers  20 on_debug demo --compose
     waiting   compose          45 on_release tests/compose/run.sh --full
+    waiting   packages         90 on_release deploy/tests/run.sh
+    # The pods need a quarter of a processor. No later step builds or removes images meanwhile.
+    beside    pods             90 on_release tests/pods/run.sh
     waiting   api-fuzz         20 on_release tests/api_fuzz/run.sh
     waiting   conformance      30 on_release tests/conformance/run.sh
     waiting   etcd-clients     30 on_release tests/etcd/run.sh test_patroni.py test_client_suites.py
     waiting   takeovers        20 on_release tests/etcd/run.sh test_takeover.py --takeovers 30 --seed "$SEED_OF_RUN"
     waiting   kubernetes       30 on_release tests/kubernetes/run.sh --ignore test_control_plane.py
-    waiting   pods             90 on_release tests/pods/run.sh
-    waiting   packages         90 on_release deploy/tests/run.sh
     waiting   kubernetes-suite 60 on_release tests/peer_suites/run.sh kubernetes
     waiting   etcd-suite       90 on_release tests/peer_suites/run.sh etcd
-    waiting   runbooks         45 on_release tests/faults/run.sh runbooks --sequences 200 --jobs 6 --seed "$SEED_OF_RUN"
+    # A case on the release build mostly waits, so many run at once.
+    waiting   runbooks         45 on_release tests/faults/run.sh runbooks --sequences 200 --jobs 10 --seed "$SEED_OF_RUN"
     waiting   mixed-faults     60 on_release mixed_faults native
     waiting   mixed-etcd-mode  60 on_release mixed_faults etcd
     waiting   limits           30 on_release tests/faults/run.sh limits --seed 9,15,56 --jobs 2
-    waiting   damage           90 on_release tests/faults/run.sh damage --mode native
-    waiting   damage-etcd-mode 30 on_release tests/faults/run.sh damage --mode etcd --only flipped
+    waiting   damage           90 on_release tests/faults/run.sh damage --mode native --jobs 7
+    waiting   damage-etcd-mode 30 on_release tests/faults/run.sh damage --mode etcd --only flipped --jobs 7
     timed     fuzz             30 scripts/fuzz.sh 30
     timed     etcd-heavy       10 on_release tests/etcd/run.sh -m heavy -n 0
     timed     cost             60 on_release cost_of_processes
@@ -146,7 +149,7 @@ check_workflow() {
     "$programs/actionlint" .github/workflows/ci.yml
 }
 
-mixed_faults() { tests/faults/run.sh mixed --mode "$1" --sequences 200 --jobs 6 --seed "$SEED_OF_RUN"; }
+mixed_faults() { tests/faults/run.sh mixed --mode "$1" --sequences 200 --jobs 10 --seed "$SEED_OF_RUN"; }
 
 python_tests() {
     for folder; do PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s "$folder"; done
@@ -167,7 +170,7 @@ on_debug() { VAULTDB_BINARY="${GIVEN_BINARY:-$TEST_TARGET/debug/vaultdb}" "$@"; 
 
 # Prints the path of the release. While another step builds it, Cargo waits for that step.
 release_binary() {
-    [ -n "$GIVEN_BINARY" ] || cargo build --release --locked --quiet --bin vaultdb || return
+    [ -n "$GIVEN_BINARY" ] || nice -n 10 cargo build --release --locked --quiet --bin vaultdb || return
     echo "${GIVEN_BINARY:-$TEST_TARGET/release/vaultdb}"
 }
 
