@@ -29,9 +29,9 @@ tier_test_more() {
     waiting   script-tests      5 python_tests scripts/tests scripts/demo/tests tests/peer_suites
     waiting   unit             15 cargo_test --workspace --lib --bins
     waiting   doc-tests        10 cargo_test --doc
-    # Cargo locks the development build while it compiles these. They wait for `cost`, so they do not delay the start of `cluster`.
-    computing start-model      60 cargo_test --test start_model
-    computing simulator        60 scripts/simulate.sh --fixed
+    waiting   start-model      10 cargo_test --test start_model
+    waiting   simulator        20 scripts/simulate.sh --fixed
+    # Clippy locks the development build. It waits for `cost`, so it does not delay the start of `cluster`.
     computing clippy           60 cargo clippy --workspace --all-targets --locked -- -D warnings
     waiting   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
     waiting   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not heavy'
