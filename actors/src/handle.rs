@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -120,6 +121,7 @@ impl WorkerHandle {
         };
         let command = command.by(self.author.clone());
         let committed = self.write(command, Ack::Majority, deadline).await?;
+        self.state.acknowledged_revision.fetch_max(committed.applied.revision, Ordering::AcqRel);
         match committed.applied.result {
             ApplyResult::Refused(Refusal::Denied) => Err(WriteError::Denied),
             ApplyResult::OverQuota(exceeded) => Err(WriteError::OverQuota(exceeded)),

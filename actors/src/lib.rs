@@ -44,6 +44,7 @@ mod watchers;
 pub use api::backup::{Backup, Padding};
 pub use api::copy::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
 pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
+pub use api::own_writes::await_own_writes;
 pub use api::page_stream::PageStream;
 pub use api::probes::{
     certificate_expiry, connection_usage, has_withdrawn, is_short_of_answer_memory, liveness, readiness,

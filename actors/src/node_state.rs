@@ -49,6 +49,8 @@ pub(crate) struct NodeState {
     /// Of the ports for clients.
     pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
+    /// The highest revision that this node has reported to a writer. The local store may not have it yet.
+    pub acknowledged_revision: AtomicU64,
     pub history_reads: Arc<FairSemaphore>,
     /// One permit for each of `options.shares.answer_bytes`.
     pub answer_bytes: Arc<FairSemaphore>,
@@ -105,6 +107,7 @@ impl NodeState {
             passive,
             connection_limits: RwLock::default(),
             listings: Listings::default(),
+            acknowledged_revision: AtomicU64::new(0),
             history_reads: Arc::new(FairSemaphore::new(HISTORY_READS_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),

@@ -9,6 +9,7 @@ mod large_delete;
 pub(crate) mod leader_contact;
 pub mod leases;
 pub mod locks;
+pub(crate) mod own_writes;
 pub(crate) mod page_stream;
 pub(crate) mod probes;
 pub mod quotas;

@@ -14,6 +14,7 @@ mod framing;
 mod large_answers;
 mod leases;
 mod limits;
+mod own_writes;
 mod probes;
 mod server;
 mod sizes;

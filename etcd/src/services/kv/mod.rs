@@ -9,7 +9,7 @@ mod txn_parts;
 
 use prost::Message;
 use vaultdb_actors::{
-    clean_history, leases, transact, RangePages, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
+    await_own_writes, clean_history, leases, transact, RangePages, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 use vaultdb_kv::transaction::{Attach, Get, OpAnswer, Operation, Txn, TxnAnswer};
 use vaultdb_kv::{Command, Consistency, Need, ReadError, TxnError};
@@ -149,10 +149,12 @@ pub(super) async fn run(call: &mut Call, txn: Txn, is_serializable: bool) -> Res
     Ok(transact(&call.writer(), txn, options, call.scan_deadline()).await?)
 }
 
-/// Checks the client's access.
+/// Checks the client's access, and chooses the state that the transaction reads.
 async fn prepare(call: &mut Call, txn: &Txn, is_serializable: bool) -> Result<TxnOptions, Error> {
     call.authorize(txn.needs())?;
-    if !is_serializable {
+    if is_serializable {
+        await_own_writes(&call.worker.node, call.deadline).await;
+    } else {
         call.confirm_token().await?;
     }
     call.check_attach(txn.attached_leases()).await?;

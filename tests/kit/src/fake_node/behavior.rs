@@ -15,6 +15,8 @@ pub enum Reaction {
     Hang,
     /// Committed, but answered as unknown.
     LoseAnswer,
+    /// The leader has applied each command as the next revision, but this node has not.
+    CommitOnLeader,
 }
 
 /// A batch that reached consensus.

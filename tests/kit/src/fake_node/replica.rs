@@ -10,13 +10,14 @@ use tokio::sync::watch;
 use vaultdb_actors::replica::{AdminFuture, Batch, DiskWait, Outcomes, Replica, View};
 use vaultdb_actors::tokens::TOKEN_TRUST;
 use vaultdb_actors::{
-    AgreementStatus, ClusterStatus, EntryFate, IntegrityStatus, JoinReply, JoinRequest, Leadership, LogId,
-    Lookup, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState, Stages, StoreStats,
+    AgreementStatus, ClusterStatus, Committed, EntryFate, IntegrityStatus, JoinReply, JoinRequest,
+    Leadership, LogId, Lookup, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState,
+    Stages, StoreStats,
 };
 use vaultdb_consensus::{Consensus, SplitBrainStatus};
 use vaultdb_kv::{
-    version, AdminError, Consistency, Freshness, Key, LeaseId, LeaseTime, MemberRole, NodeId, Page,
-    PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
+    version, AdminError, Applied, ApplyResult, Consistency, Freshness, Key, LeaseId, LeaseTime, MemberRole,
+    NodeId, Page, PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
 };
 use vaultdb_storage::StateMachine;
 
@@ -72,6 +73,11 @@ impl Replica for FakeNode {
                         }
                     }
                     return outcomes;
+                }
+                Reaction::CommitOnLeader => {
+                    let applied = Applied { revision: this.store.revision() + 1, result: ApplyResult::Set };
+                    let committed = Committed { log_id: LogId { term: 1, index: 1 }, applied };
+                    return vec![Ok(committed); commands.len()];
                 }
                 Reaction::Refuse(error) => {
                     this.batch_permits.acquire().await.unwrap().forget();
