@@ -234,10 +234,12 @@ def test_too_many_leases_are_refused_with_the_words_of_the_real_start(one):
     assert reason in one.refusal(0)
 
 
-def test_a_quota_below_the_data_is_reported(one):
+def test_only_a_quota_below_the_data_is_reported(one):
     for number in range(8):
         one.call(0, "kv/put", key=b64(str(number)), value=b64(random.Random(number).randbytes(2**19).hex()))
     assert_no_go(one.rehearse(0, f"--quota-backend-bytes={4 << 20}"), REFUSED, "writes would fail")
+    # The data takes at most 8 MiB. The hard links of the first snapshot take nothing.
+    assert_go(one.rehearse(0, f"--quota-backend-bytes={9 << 20}"))
 
 
 def test_peers_that_would_not_form_a_cluster_are_reported(site):

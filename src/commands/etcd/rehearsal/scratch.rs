@@ -1,5 +1,7 @@
 //! The private directory in which a rehearsal converts the data. Invariant: only SIGKILL leaves a copy of the data behind.
 
+use std::collections::HashMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
@@ -36,13 +38,20 @@ impl Drop for Scratch {
     }
 }
 
-/// Adds up the sizes of all files below `dir`.
+/// Adds up the sizes of all files below `dir`. A snapshot has hard links to the files of the store, so each inode counts once.
 pub fn used_bytes(dir: &Path) -> io::Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        bytes += if metadata.is_dir() { used_bytes(&entry.path())? } else { metadata.len() };
+    let mut sizes = HashMap::new();
+    let mut unread = vec![dir.to_owned()];
+    while let Some(dir) = unread.pop() {
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            let metadata = entry.metadata()?;
+            if metadata.is_dir() {
+                unread.push(entry.path());
+            } else {
+                sizes.insert(metadata.ino(), metadata.len());
+            }
+        }
     }
-    Ok(bytes)
+    Ok(sizes.values().sum())
 }
