@@ -13,6 +13,7 @@ use actix::{Handler, MailboxError, Message};
 use tokio::sync::oneshot;
 use tokio::time::{timeout, timeout_at};
 use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply};
+use vaultdb_consensus::Consensus;
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::{
     version, ActiveFault, AdminError, ApplyResult, Author, ClusterSecret, Command, ConditionalWrite,
@@ -362,6 +363,12 @@ impl WorkerHandle {
     /// The leader that this node knows; none until consensus has started. Cheap.
     pub fn leadership(&self) -> Arc<Leadership> {
         self.state.replica().map(|replica| replica.leadership()).unwrap_or_default()
+    }
+
+    /// Whether this node has the data that the cluster had when it joined.
+    pub fn has_initial_data(&self) -> bool {
+        let replica = self.state.replica();
+        replica.is_some_and(|replica| replica.consensus().is_none_or(Consensus::has_applied_own_join))
     }
 
     /// The local store's revision; 0 until consensus has started. Cheap.

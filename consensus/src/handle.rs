@@ -282,6 +282,13 @@ impl Consensus {
         has_caught_up.load(Relaxed)
     }
 
+    /// Whether the store has applied the entry that made this node a member. It then has all that was committed before. That includes
+    /// everything that this node had served before it lost its disk, because it has returned with a new id.
+    pub fn has_applied_own_join(&self) -> bool {
+        let context = &self.running.context;
+        context.applied_membership().is_ok_and(|membership| membership.get_node(&context.me.id).is_some())
+    }
+
     pub fn stages(&self) -> &Stages {
         &self.running.stages
     }

@@ -109,10 +109,12 @@ impl Worker {
             || (self.node.mode().is_etcd() && users::known(&self.node).is_auth_enabled())
     }
 
-    /// Must succeed once before [`Worker::header`] is used. Waits while the node has no cluster.
+    /// Must succeed once before [`Worker::header`] is used. Waits while the node has no cluster, or lacks its data. etcd's
+    /// clients rely on a member whose revision does not fall back.
     pub(crate) async fn learn_ids(&self, deadline: Instant) -> Result<(), Error> {
         while self.ids.get().is_none() {
-            if let Some(cluster) = Box::pin(self.node.status()).await.cluster {
+            let cluster = Box::pin(self.node.status()).await.cluster;
+            if let Some(cluster) = cluster.filter(|_| self.node.has_initial_data()) {
                 self.ids.get_or_init(|| (cluster_number(&cluster.cluster_id), cluster.node.id));
             } else {
                 timeout_at(deadline.into(), sleep(START_POLL)).await.map_err(|_| Error::NO_LEADER)?;

@@ -81,3 +81,19 @@ fn a_refused_connection_is_logged_with_its_reason() {
         }
     }
 }
+
+#[test]
+fn a_node_that_has_lost_its_disk_serves_only_once_it_has_the_data() {
+    let mut cluster = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(3) });
+    // Large values make the copy last longer than the pause between two requests.
+    let revisions = (0..8).map(|number| cluster.must_put(0, &format!("k{number}"), &"v".repeat(500_000)));
+    let revision = revisions.max().unwrap();
+    cluster.kill9(2);
+    cluster.wipe(2);
+    cluster.start_node(2, Some(&cluster.join_flag(0)));
+    let first = eventually("the node reports its status", LIMIT, || {
+        let status = http::send(cluster.etcd_port(2), &Request::post("/v3/maintenance/status", "{}"));
+        status.ok().filter(|status| status.status == 200).ok_or("no status".into())
+    });
+    assert_eq!(first.json()["header"]["revision"], revision.to_string());
+}
