@@ -404,6 +404,7 @@ impl WorkerHandle {
             disk_room_bytes: state.options.disk_budget.room_bytes(),
             quota_bytes: state.options.space.as_ref().and_then(|space| space.quota_bytes),
             memory: state.options.memory,
+            leases_max: state.options.leases_max(),
             follow: state.follow_status(),
             backup: state
                 .options

@@ -88,6 +88,7 @@ impl NodeState {
             healthy(ComponentId::Identity),
             healthy(ComponentId::Process),
             healthy(ComponentId::Connections),
+            healthy(ComponentId::Leases),
             healthy(ComponentId::Clock),
             healthy(ComponentId::Integrity),
             healthy(ComponentId::Backup),

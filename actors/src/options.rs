@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use vaultdb_config::{Config, HealthOptions, MemoryShares};
 use vaultdb_consensus::bootstrap::Notice;
+use vaultdb_kv::limits::LEASES_MAX;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults, Limits, NodeMode};
 use vaultdb_tls::Certificates;
 
@@ -78,6 +79,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// The number of leases at which the memory of this node is used up, or the cluster has reached its limit.
+    pub(crate) fn leases_max(&self) -> usize {
+        self.shares.leases.min(LEASES_MAX)
+    }
+
     /// The options of a node without a disk and without security.
     pub fn new(config: &Config, shares: MemoryShares) -> Self {
         Self {

@@ -50,6 +50,8 @@ pub struct NodeStatus {
     /// Writes are also refused while the store is larger.
     pub quota_bytes: Option<u64>,
     pub memory: MemoryBudget,
+    /// The number of leases at which this node refuses new ones.
+    pub leases_max: usize,
     pub follow: FollowStatus,
     /// `None` without a continuous backup.
     pub backup: Option<BackupStatus>,

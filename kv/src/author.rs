@@ -88,7 +88,7 @@ impl AuthorName {
 
     /// The leader deletes the keys of a lease that has expired, and the rest of a large one that has begun to end for any reason.
     pub fn of_lease(lease: &Lease) -> Self {
-        let cause = if lease.is_ending { "end" } else { "expiry" };
+        let cause = if lease.is_ending() { "end" } else { "expiry" };
         Self::new(&format!("{cause} of lease {}", lease.terms.id))
     }
 

@@ -165,7 +165,10 @@ impl Command {
         match self {
             Command::Set { .. } => true,
             Command::ConditionalWrite(conditional) => match &conditional.write {
-                Write::Set { .. } | Write::SetLeased { .. } | Write::GrantLease(_) => true,
+                Write::Set { .. }
+                | Write::SetLeased { .. }
+                | Write::GrantLease(_)
+                | Write::GrantImplicitLease(_) => true,
                 Write::Delete { .. } => false,
                 Write::Txn(txn) => txn.operations().any(|operation| {
                     matches!(operation, Operation::Set { .. } | Operation::Increment { .. })
@@ -200,7 +203,10 @@ impl Command {
                 Write::Txn(txn) => {
                     txn.operations().filter(|operation| matches!(operation, Operation::Delete { .. })).count()
                 }
-                Write::Set { .. } | Write::SetLeased { .. } | Write::GrantLease(_) => 0,
+                Write::Set { .. }
+                | Write::SetLeased { .. }
+                | Write::GrantLease(_)
+                | Write::GrantImplicitLease(_) => 0,
             },
             _ => 0,
         }
@@ -210,9 +216,9 @@ impl Command {
     pub fn adds_lease(&self, is_known: impl Fn(LeaseId) -> bool) -> bool {
         match self {
             Command::ConditionalWrite(conditional) => match &conditional.write {
-                Write::GrantLease(terms) | Write::SetLeased { lease: LeaseChoice::New(terms), .. } => {
-                    !is_known(terms.id)
-                }
+                Write::GrantLease(terms)
+                | Write::GrantImplicitLease(terms)
+                | Write::SetLeased { lease: LeaseChoice::New(terms), .. } => !is_known(terms.id),
                 _ => false,
             },
             Command::Authored { command, .. } => command.adds_lease(is_known),
@@ -291,7 +297,7 @@ impl From<Write> for Command {
         match write {
             Write::Set { pairs } => Command::Set { pairs },
             Write::Delete { key } => Command::Delete { key },
-            Write::Txn(_) | Write::GrantLease(_) | Write::SetLeased { .. } => {
+            Write::Txn(_) | Write::GrantLease(_) | Write::GrantImplicitLease(_) | Write::SetLeased { .. } => {
                 Command::ConditionalWrite(Box::new(ConditionalWrite::new(write, Vec::new(), None)))
             }
         }

@@ -77,7 +77,8 @@ fn the_encoding_of_leases_does_not_change() {
     let pairs = vec![(Key::new("k").expect("key"), Value::new())];
     let updates = vec![(LeaseStamp { log_index: 9, id }, LeaseUpdate::SaveRemaining(Some(Ttl::MIN)))];
     for (command, expected) in [
-        (Write::GrantLease(terms).into(), &[3, 3, 6, 1, 1, 1, b'o', 0, 0][..]),
+        (Write::GrantLease(terms.clone()).into(), &[3, 3, 6, 1, 1, 1, b'o', 0, 0][..]),
+        (Write::GrantImplicitLease(terms).into(), &[3, 5, 6, 1, 1, 1, b'o', 0, 0]),
         (
             Write::SetLeased { pairs, lease: LeaseChoice::Existing(id) }.into(),
             &[3, 4, 1, 1, b'k', 0, 0, 6, 0, 0],

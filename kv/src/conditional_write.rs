@@ -35,12 +35,16 @@ pub enum Write {
     Txn(#[serde(deserialize_with = "decode_txn")] Arc<Txn>),
     /// Like the next one, from the same version on.
     GrantLease(LeaseTerms),
-    /// As `Set`, and attaches the keys. A new lease is only granted if the conditions hold.
+    /// As `Set`, and attaches the keys. A new lease is only granted if the conditions hold. It is implicit from the cluster version
+    /// [`IMPLICIT_LEASES`](crate::version::IMPLICIT_LEASES) on.
     SetLeased {
         #[serde(deserialize_with = "decode_pairs")]
         pairs: Vec<(Key, Value)>,
         lease: LeaseChoice,
     },
+    /// Grants an implicit lease for a key that a transaction will create. It needs the cluster version
+    /// [`IMPLICIT_LEASES`](crate::version::IMPLICIT_LEASES).
+    GrantImplicitLease(LeaseTerms),
 }
 
 /// Checked for every key of a write when it is applied (RFC 9110, section 13.1).
@@ -151,7 +155,8 @@ impl Fingerprint {
                 hash.number(2);
                 hash.bytes(&postcard::to_stdvec(txn).expect("writing to a vector cannot fail"));
             }
-            Write::GrantLease(terms) => {
+            // The cluster version may rise between two attempts of a request, so both grants count as the same.
+            Write::GrantLease(terms) | Write::GrantImplicitLease(terms) => {
                 hash.number(3);
                 hash.new_lease(terms);
             }
@@ -245,7 +250,7 @@ impl ConditionalWrite {
     pub fn payload_bytes(&self) -> usize {
         let data = match &self.write {
             Write::Set { pairs } | Write::SetLeased { pairs, .. } => pairs_bytes(pairs),
-            Write::GrantLease(_) => size_of::<LeaseTerms>(),
+            Write::GrantLease(_) | Write::GrantImplicitLease(_) => size_of::<LeaseTerms>(),
             Write::Delete { key } => key.as_bytes().len(),
             Write::Txn(txn) => txn.payload_bytes() + txn.parts() * size_of::<Operation>(),
         };

@@ -2,6 +2,7 @@
 
 use crate::error::Refusal;
 use crate::key::{Key, Revision, Versioned};
+use crate::lease::LeaseTerms;
 
 /// About what an event takes besides its key and values, in memory and in an answer.
 const EVENT_OVERHEAD_BYTES: usize = 256;
@@ -17,13 +18,17 @@ pub struct KeyEvent {
     pub before: Option<Versioned>,
     /// `None` if the key was deleted.
     pub after: Option<Versioned>,
+    /// The terms of the key's lease, if that is implicit and this is its first key. The next write of the key may end the lease, and
+    /// a restore of this revision still needs them.
+    pub new_lease: Option<Box<LeaseTerms>>,
 }
 
 impl KeyEvent {
     /// About its size in memory.
     pub fn bytes(&self) -> usize {
         let values = self.before.iter().chain(&self.after).map(|version| version.value.len());
-        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + values.sum::<usize>()
+        let lease = self.new_lease.as_deref().map_or(0, LeaseTerms::bytes);
+        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + values.sum::<usize>() + lease
     }
 }
 

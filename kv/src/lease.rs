@@ -134,6 +134,11 @@ impl LeaseTerms {
     pub fn of_source(id: LeaseId, ttl: Ttl) -> Self {
         Self { id, ttl, owner: Some(Self::SOURCE_OWNER.into()) }
     }
+
+    /// Returns about their size. It is the same on every platform, because the replicated size of the history includes it.
+    pub fn bytes(&self) -> usize {
+        2 * size_of::<u64>() + self.owner.as_ref().map_or(0, String::len)
+    }
 }
 
 fn decode_owner<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -166,18 +171,36 @@ pub struct Lease {
     pub log_index: u64,
     /// What a new leader gives it instead of its whole TTL.
     pub saved_remaining: Option<Ttl>,
-    /// Its keys are being deleted in parts. It takes no keepalive and no key.
-    pub is_ending: bool,
+    pub state: LeaseState,
+}
+
+/// postcard encodes the first two variants like `false` and `true`, which is what the cluster versions before 7 have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseState {
+    /// A client has granted or renewed the lease. It lasts until it expires or is revoked.
+    Explicit,
+    /// The keys of the lease are being deleted in parts. It takes no keepalive and no key.
+    Ending,
+    /// A write has created the lease, and nobody has renewed it. It also ends when its last key leaves it.
+    Implicit,
 }
 
 impl Lease {
     pub fn new(terms: LeaseTerms, granted_ms: u64, log_index: u64) -> Self {
-        Self { terms, granted_ms, log_index, saved_remaining: None, is_ending: false }
+        Self { terms, granted_ms, log_index, saved_remaining: None, state: LeaseState::Explicit }
     }
 
     /// For a lease that an archived key names, but that had ended when the key was archived.
     pub fn of_unknown_terms(id: LeaseId) -> Self {
         Self::new(LeaseTerms { id, ttl: Ttl::covering(UNKNOWN_TTL), owner: None }, 0, 0)
+    }
+
+    pub fn is_ending(&self) -> bool {
+        self.state == LeaseState::Ending
+    }
+
+    pub fn is_implicit(&self) -> bool {
+        self.state == LeaseState::Implicit
     }
 
     pub fn stamp(&self) -> LeaseStamp {
@@ -197,7 +220,7 @@ pub struct LeaseStamp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseUpdate {
     Expire,
-    /// See [`Lease::saved_remaining`].
+    /// Sets [`Lease::saved_remaining`]. `None` follows a keepalive, so it also makes an implicit lease explicit.
     SaveRemaining(Option<Ttl>),
 }
 
@@ -219,6 +242,13 @@ mod tests {
             assert_eq!(LeaseId::new(number).expect("not 0").to_string(), text);
         }
         assert!(["", "0", "x", "8000000000000000"].iter().all(|text| text.parse::<LeaseId>().is_err()));
+    }
+
+    #[test]
+    fn states_of_earlier_releases_are_decoded() {
+        let decode =
+            |is_ending: bool| postcard::from_bytes(&postcard::to_stdvec(&is_ending).expect("encode"));
+        assert_eq!([false, true].map(decode), [Ok(LeaseState::Explicit), Ok(LeaseState::Ending)]);
     }
 
     #[test]

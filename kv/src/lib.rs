@@ -67,7 +67,9 @@ pub use join_token::JoinToken;
 pub use key::{Key, Revision, Value, Versioned};
 pub use key_set::{KeyBounds, KeySet};
 pub use key_union::KeyUnion;
-pub use lease::{Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseTerms, LeaseTime, LeaseUpdate, Ttl};
+pub use lease::{
+    Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseState, LeaseTerms, LeaseTime, LeaseUpdate, Ttl,
+};
 pub use listing::{EncodeItem, ListItem, ListQuery, Page, PageFiller, PageRequest};
 pub use member::{majority, Health, MemberAddr, MemberRole, NodeId, NodeMode};
 pub use moment::Moment;

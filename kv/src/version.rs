@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::failpoint;
 
 /// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, that of 0.4.0 is 3, that of 0.5.0
-/// is 4, that of 0.6.0 is 5, and that of 0.7.0 is 6. New entries, messages and formats need the next version.
+/// is 4, that of 0.6.0 is 5, that of 0.7.0 is 6, and that of 0.9.0 is 7. New entries, messages and formats need the next version.
 const OLDEST: u32 = 1;
-const NEWEST: u32 = 6;
+const NEWEST: u32 = 7;
 /// Every peer must support this version. So its messages may be sent at any cluster version, even to nodes with older data.
 pub const PEER_MIN: u32 = 6;
 
@@ -70,6 +70,8 @@ pub const COUNTERS: u32 = 5;
 pub const PART_IDS: u32 = 6;
 /// The first version in which the objects of an archive are compressed.
 pub const COMPRESSED_ARCHIVE: u32 = 6;
+/// The first version in which the lease that a write creates ends with its keys.
+pub const IMPLICIT_LEASES: u32 = 7;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

@@ -1,33 +1,35 @@
 //! A backup of one revision, as a stream whose reader can tell whether it is complete.
 
 use std::io;
-use std::iter::from_fn;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::stream::{iter, Stream, StreamExt, TryStreamExt};
+use futures::stream::{iter, try_unfold, Stream, StreamExt, TryStreamExt};
 use vaultdb_kv::backup::{
     credential_frames, encode_record, BackupEncoder, BackupFormat, BackupHeader, CredentialFrame, Protection,
 };
 use vaultdb_kv::{
-    unix_ms, version, ClusterSecret, Consistency, Freshness, Lease, ListQuery, Overload, Page, ReadError,
-    Tokens,
+    unix_ms, version, ClusterSecret, Consistency, Freshness, Lease, LeaseId, ListQuery, Overload, Page,
+    ReadError, Tokens,
 };
 use vaultdb_storage::LogId;
 
-use crate::api::page_stream::PageStream;
+use crate::api::leases::PAGE_ITEMS_MAX;
+use crate::api::page_stream::{PageStream, StreamedListing};
+use crate::api::quotas;
 use crate::api::transactions::read_history;
-use crate::api::{leases, quotas};
+use crate::fairness::cost::KEY_COST;
 use crate::fairness::Flow;
 use crate::handle::WorkerHandle;
+use crate::store::blocking::read_disk;
 use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED};
 
 pub struct Backup {
     pub header: BackupHeader,
-    /// Read a moment after the revision.
     pub has_leases: bool,
-    /// Read a moment after the revision, too.
+    /// These are read a moment after the revision.
     credentials: Option<(Arc<Tokens>, Option<ClusterSecret>)>,
     protection: Protection,
     keys: PageStream,
@@ -83,7 +85,7 @@ impl Backup {
             omitted: None,
             quotas: quotas::known(worker).by_prefix,
         };
-        let has_leases = !leases::page(worker, None, 1).is_empty();
+        let has_leases = !read_leases(worker, listing.clone(), None, 1, deadline).await?.is_empty();
         let credentials =
             worker.saved_credentials().filter(|_| header.cluster_version >= version::SAVED_CREDENTIALS);
         let credentials = credentials.map(|(recent, secret)| (recent.current().tokens.clone(), secret));
@@ -95,8 +97,7 @@ impl Backup {
         Self { protection, ..self }
     }
 
-    /// `format`: the newest one that the client reads. `timeout` applies to each page. The leases are read a moment after the
-    /// revision: one that is missing has ended since.
+    /// `format`: the newest one that the client reads. `timeout` applies to each page.
     pub fn stream(
         mut self,
         worker: &WorkerHandle,
@@ -104,7 +105,8 @@ impl Backup {
         timeout: Duration,
         padding: Padding,
     ) -> Result<impl Stream<Item = io::Result<Bytes>>, Overload> {
-        let keys = self.keys.pages(worker, &self.listing, self.first, timeout)?.map_ok(Part::Keys);
+        let streamed = Rc::new(self.keys.register(worker, &self.listing)?);
+        let keys = self.keys.pages_of(streamed.clone(), self.first, timeout).map_ok(Part::Keys);
         let credentials = self.credentials.filter(|_| format >= BackupFormat::V3);
         let format = if credentials.is_some() { format } else { format.min(BackupFormat::V2) };
         if credentials.is_none() && worker.state().options.cluster_secrets.is_some() {
@@ -120,17 +122,39 @@ impl Backup {
                 format as u8
             );
         }
-        let (worker, mut after) = (worker.clone(), None);
-        let leases = from_fn(move || {
-            let page = leases::page(&worker, after, leases::PAGE_ITEMS_MAX);
-            after = Some(page.last()?.terms.id);
-            Some(Part::Leases(page))
-        });
+        let leases =
+            (self.has_leases && holds_leases).then(|| lease_pages(worker.clone(), streamed, timeout));
+        let leases = iter(leases).flatten().map_ok(Part::Leases);
         let credentials = credentials.into_iter().flatten().map(Part::Credentials);
-        let parts = iter(credentials.chain(leases.take_while(move |_| holds_leases))).map(Ok).chain(keys);
+        let parts = iter(credentials).map(Ok).chain(leases).chain(keys);
         Ok(iter([Ok(beginning.into())])
             .chain(parts.map_ok(move |part| part.encode(&mut encoder, padding).into())))
     }
+}
+
+/// The leases come from the same state as the keys. A moment later, a write may have replaced a key and so ended its lease.
+fn lease_pages(
+    worker: WorkerHandle,
+    streamed: Rc<StreamedListing>,
+    timeout: Duration,
+) -> impl Stream<Item = io::Result<Vec<Lease>>> {
+    try_unfold((worker, streamed, None), move |(worker, streamed, after)| async move {
+        let page = read_leases(&worker, streamed.resume()?, after, PAGE_ITEMS_MAX, Instant::now() + timeout);
+        let page = page.await.map_err(io::Error::other)?;
+        let last = page.last().map(|lease| lease.terms.id);
+        Ok(last.map(|last| (page, (worker, streamed, Some(last)))))
+    })
+}
+
+async fn read_leases(
+    worker: &WorkerHandle,
+    listing: Listing,
+    after: Option<LeaseId>,
+    leases_max: usize,
+    deadline: Instant,
+) -> Result<Vec<Lease>, ReadError> {
+    let read = move || listing.leases(after, leases_max);
+    read_disk(&worker.state().history_reads, KEY_COST, deadline, ReadError::TimedOut, read).await
 }
 
 impl Part {

@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use vaultdb_kv::lease_access::{writes_all, LeaseRules};
 use vaultdb_kv::{
-    Applied, ApplyResult, Command, ConditionalWrite, Consistency, IdempotencyKey, Key, Lease, LeaseId,
-    LeaseTerms, LeaseTime, Principal, ReadError, Refusal, Revision, TxnError, Write, WriteError,
+    version, Applied, ApplyResult, Command, ConditionalWrite, Consistency, IdempotencyKey, Key, Lease,
+    LeaseId, LeaseTerms, LeaseTime, Principal, ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
 use vaultdb_storage::History;
 
@@ -23,7 +23,30 @@ pub async fn grant(
     idempotency_key: Option<IdempotencyKey>,
     deadline: Instant,
 ) -> Result<(LeaseId, Revision), TxnError> {
-    let write = ConditionalWrite::new(Write::GrantLease(terms), Vec::new(), idempotency_key);
+    replicate_grant(worker, Write::GrantLease(terms), idempotency_key, deadline).await
+}
+
+/// Like [`grant`], for a key that the caller is about to create. The lease ends when its last key leaves it.
+pub async fn grant_implicit(
+    worker: &WorkerHandle,
+    terms: LeaseTerms,
+    idempotency_key: Option<IdempotencyKey>,
+    deadline: Instant,
+) -> Result<(LeaseId, Revision), TxnError> {
+    let write = match worker.cluster_version() >= version::IMPLICIT_LEASES {
+        true => Write::GrantImplicitLease(terms),
+        false => Write::GrantLease(terms),
+    };
+    replicate_grant(worker, write, idempotency_key, deadline).await
+}
+
+async fn replicate_grant(
+    worker: &WorkerHandle,
+    write: Write,
+    idempotency_key: Option<IdempotencyKey>,
+    deadline: Instant,
+) -> Result<(LeaseId, Revision), TxnError> {
+    let write = ConditionalWrite::new(write, Vec::new(), idempotency_key);
     match replicate(worker, Command::ConditionalWrite(write.into()), deadline).await? {
         Applied { revision, result: ApplyResult::Leased { id } } => Ok((id, revision)),
         other => Err(WriteError::unknown(format!("unexpected result of a grant: {other:?}")).into()),
@@ -96,7 +119,14 @@ pub async fn writes_all_keys(
 /// The next leases of the local store, in the order of their ids, without those that are ending.
 pub fn page(worker: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> Vec<Lease> {
     let Some(replica) = worker.state().replica() else { return Vec::new() };
-    replica.store().leases().after(after).filter(|lease| !lease.is_ending).take(items_max).cloned().collect()
+    replica
+        .store()
+        .leases()
+        .after(after)
+        .filter(|lease| !lease.is_ending())
+        .take(items_max)
+        .cloned()
+        .collect()
 }
 
 /// The next keys of a lease in the local store, in ascending order.

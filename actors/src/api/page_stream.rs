@@ -1,6 +1,7 @@
 //! Reads a whole range of one revision in small pages, each when the client has taken the one before.
 
 use std::io;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures::stream::{try_unfold, Stream};
@@ -48,14 +49,33 @@ impl PageStream {
         first: Page,
         timeout: Duration,
     ) -> Result<impl Stream<Item = io::Result<Page>>, Overload> {
+        let streamed = self.register(worker, listing)?;
+        Ok(self.pages_of(streamed.into(), first, timeout))
+    }
+
+    pub(crate) fn register(
+        &self,
+        worker: &WorkerHandle,
+        listing: &Listing,
+    ) -> Result<StreamedListing, Overload> {
         let id = worker.listings().stream(listing.clone(), self.streams_max, Instant::now());
         let id = id.ok_or(Overload { max: self.streams_max, noun: "streamed listings" })?;
-        let state = (self, Place { worker: worker.clone(), id }, Next::Page(first));
-        Ok(try_unfold(state, move |(mut stream, place, next)| async move {
+        Ok(StreamedListing { worker: worker.clone(), id })
+    }
+
+    /// Like [`PageStream::pages`], for a caller that also reads the listing itself.
+    pub(crate) fn pages_of(
+        self,
+        streamed: Rc<StreamedListing>,
+        first: Page,
+        timeout: Duration,
+    ) -> impl Stream<Item = io::Result<Page>> {
+        let state = (self, streamed, Next::Page(first));
+        try_unfold(state, move |(mut stream, streamed, next)| async move {
             let page = match next {
                 Next::Page(page) => page,
                 Next::After(key) => {
-                    let read = place.read(stream.request(Some(key)), timeout).await;
+                    let read = streamed.read(stream.request(Some(key)), timeout).await;
                     read.inspect_err(|error| log::warn!("a stream of keys was aborted: {error}"))?
                 }
                 Next::End => return Ok::<_, io::Error>(None),
@@ -65,8 +85,8 @@ impl PageStream {
                 Some(last) if stream.items_max != Some(0) => Next::After(last.clone()),
                 Some(_) | None => Next::End,
             };
-            Ok(Some((page, (stream, place, next))))
-        }))
+            Ok(Some((page, (stream, streamed, next))))
+        })
     }
 }
 
@@ -79,22 +99,25 @@ enum Next {
 
 /// One of the node's streamed listings, released on drop. Between two pages only the id is held, so that the
 /// listing can expire if the client stops reading.
-struct Place {
+pub(crate) struct StreamedListing {
     worker: WorkerHandle,
     id: ListingId,
 }
 
-impl Place {
+impl StreamedListing {
+    pub(crate) fn resume(&self) -> io::Result<Listing> {
+        let listing = self.worker.listings().resume(self.id, Instant::now());
+        listing.ok_or_else(|| io::Error::other("the client read nothing for too long"))
+    }
+
     async fn read(&self, request: PageRequest, timeout: Duration) -> io::Result<Page> {
-        let now = Instant::now();
-        let listing = self.worker.listings().resume(self.id, now);
-        let listing = listing.ok_or_else(|| io::Error::other("the client read nothing for too long"))?;
-        let scanned = self.worker.scan(ScanFrom::Listing(listing), request, now + timeout).await;
+        let scanned =
+            self.worker.scan(ScanFrom::Listing(self.resume()?), request, Instant::now() + timeout).await;
         scanned.map(|(_, page)| page).map_err(io::Error::other)
     }
 }
 
-impl Drop for Place {
+impl Drop for StreamedListing {
     fn drop(&mut self) {
         self.worker.listings().forget(self.id);
     }

@@ -17,7 +17,7 @@ pub(crate) fn keys_of(command: &Command, replica: &dyn Replica) -> u64 {
         Command::ConditionalWrite(conditional) => match &conditional.write {
             Write::Set { pairs } | Write::SetLeased { pairs, .. } => pairs.len() as u64,
             Write::Txn(txn) => keys_of_txn(txn, replica),
-            Write::Delete { .. } | Write::GrantLease(_) => 1,
+            Write::Delete { .. } | Write::GrantLease(_) | Write::GrantImplicitLease(_) => 1,
         },
         _ => 1,
     }

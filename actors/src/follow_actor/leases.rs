@@ -156,6 +156,6 @@ fn local_ttl(session: &Session<'_>, id: LeaseId) -> Option<Ttl> {
         .store()
         .leases()
         .get(id)
-        .filter(|lease| !lease.is_ending)
+        .filter(|lease| !lease.is_ending())
         .map(|lease| lease.terms.ttl)
 }

@@ -257,6 +257,7 @@ impl HealthMonitor {
             expiry: state.options.certificates.as_ref().and_then(Certificates::own_expiry),
             follow: follow.as_ref(),
             backup: &state.options.backup,
+            leases_max: state.options.leases_max(),
             has_flags: !state.options.settings.flags.is_empty(),
             options: &state.options.health,
         };

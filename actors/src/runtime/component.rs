@@ -35,6 +35,8 @@ pub(crate) enum ComponentId {
     Wal,
     Process,
     Connections,
+    /// Whether there is room for more leases.
+    Leases,
     /// The cluster secret and the operator's certificate.
     Security,
     Clock,
@@ -67,6 +69,7 @@ impl ComponentId {
             ComponentId::Wal => "wal",
             ComponentId::Process => "process",
             ComponentId::Connections => "connections",
+            ComponentId::Leases => "leases",
             ComponentId::Security => "security",
             ComponentId::Clock => "clock",
             ComponentId::Integrity => "integrity",

@@ -76,7 +76,7 @@ async fn while_progressing<T>(
 }
 
 /// Reads on the blocking pool, when a permit is free. `late` is the error of a read that has begun, but not ended in time.
-pub(super) async fn read_disk<T: Send + 'static>(
+pub(crate) async fn read_disk<T: Send + 'static>(
     permits: &FairSemaphore,
     cost: u64,
     deadline: Instant,

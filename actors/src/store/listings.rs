@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use vaultdb_kv::{Consistency, ListQuery, Page, PageRequest, ReadError, Revision};
+use vaultdb_kv::{Consistency, Lease, LeaseId, ListQuery, Page, PageRequest, ReadError, Revision};
 use vaultdb_storage::LogId;
 
 use crate::replica::View;
@@ -66,6 +66,11 @@ impl Listing {
     /// May read the disk: call it on a blocking thread.
     pub fn page(&self, request: &PageRequest) -> Result<Page, ReadError> {
         self.0.view.page(request)
+    }
+
+    /// See [`View::leases`].
+    pub(crate) fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadError> {
+        self.0.view.leases(after, leases_max)
     }
 }
 
@@ -215,6 +220,10 @@ mod tests {
 
         fn page(&self, _: &PageRequest) -> Result<Page, ReadError> {
             Ok(Page::empty())
+        }
+
+        fn leases(&self, _: Option<LeaseId>, _: usize) -> Result<Vec<Lease>, ReadError> {
+            Ok(Vec::new())
         }
     }
 

@@ -130,7 +130,14 @@ mod tests {
         let mut catch_up = thousand_readers();
         assert_eq!(catch_up.pause(millisecond), millisecond * DUTY_CYCLE.pause_factor);
 
-        let event = |revision| KeyEvent { key: key.clone(), revision, time_ms: 0, before: None, after: None };
+        let event = |revision| KeyEvent {
+            key: key.clone(),
+            revision,
+            time_ms: 0,
+            before: None,
+            after: None,
+            new_lease: None,
+        };
         catch_up.distribute(&mut KeyEvents { events: vec![event(1)], next: 2 });
         assert_eq!(catch_up.pause(Duration::ZERO), OUTPUT_PAUSE_MAX);
 

@@ -5,6 +5,7 @@
 #![recursion_limit = "256"]
 
 mod access;
+mod backups;
 mod common;
 mod disk_space;
 mod events;

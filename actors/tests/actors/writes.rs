@@ -6,7 +6,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use vaultdb_actors::{NodeInfo, Options, ProposeError, System};
 use vaultdb_config::MemoryShares;
-use vaultdb_kv::{ApplyResult, Command, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write, WriteError};
+use vaultdb_kv::{ApplyResult, Command, Health, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write, WriteError};
 
 use crate::common::{key, options, set, until, within, Reaction, SentBatch, TestNode, WAIT_MAX};
 
@@ -231,6 +231,24 @@ async fn pending_writes_are_limited_in_number_and_bytes() {
         assert_eq!(refused, Err(WriteError::Overloaded));
         assert_eq!(node.worker.revision(), 3);
     }
+}
+
+#[actix::test]
+async fn health_warns_before_the_limit_of_leases() {
+    let node = TestNode::start(Options {
+        shares: MemoryShares { leases: 4, ..MemoryShares::default() },
+        ..options()
+    })
+    .await;
+    let ids = [(); 3].map(|()| LeaseId::random());
+    for id in ids {
+        let grant = Write::GrantLease(LeaseTerms { id, ttl: Ttl::MIN, owner: None });
+        node.worker.submit(grant.into(), within(5_000)).await.unwrap();
+    }
+    node.until_health("leases", Health::Degraded).await;
+    assert!(node.health("leases").await.1.contains("limit of 4 leases"));
+    node.worker.submit(Command::RevokeLease { id: ids[0] }, within(5_000)).await.unwrap();
+    node.until_health("leases", Health::Healthy).await;
 }
 
 #[actix::test]

@@ -21,6 +21,7 @@ const LARGE: Revision = 7;
 fn events(revision: Revision) -> impl Iterator<Item = KeyEvent> {
     let (count, bytes) = if revision == LARGE { (6, 100_000) } else { (2, 1) };
     (0..count).map(move |number| KeyEvent {
+        new_lease: None,
         key: Key::new(format!("k{number}")).unwrap(),
         revision,
         time_ms: revision * 1_000,

@@ -137,7 +137,7 @@ impl SegmentReader {
         let State::InRevision { revision, time_ms } = self.state else {
             return Err("a change has no revision".into());
         };
-        changes.events.push(KeyEvent { key, revision, time_ms, before: None, after });
+        changes.events.push(KeyEvent { key, revision, time_ms, before: None, after, new_lease: None });
         Ok(self.state)
     }
 }

@@ -11,7 +11,14 @@ use crate::object::tests::segment;
 use crate::{Archive, ArchiveError, Identities, Location, Object, ObjectReader, ObjectWriter, Recipients};
 
 fn event(key: &'static str, revision: Revision, after: Option<Versioned>) -> KeyEvent {
-    KeyEvent { key: Key::new(key).expect("valid"), revision, time_ms: revision * 10, before: None, after }
+    KeyEvent {
+        key: Key::new(key).expect("valid"),
+        revision,
+        time_ms: revision * 10,
+        before: None,
+        after,
+        new_lease: None,
+    }
 }
 
 /// Revisions 4 and 6 have no change.

@@ -5,7 +5,9 @@
 use std::collections::HashSet;
 
 use vaultdb_actors::leases;
-use vaultdb_kv::{unix_ms, version, Interest, KeyEvent, KeyEvents, LeaseId, ReadError, Refusal, Revision};
+use vaultdb_kv::{
+    unix_ms, version, Interest, KeyEvent, KeyEvents, Lease, LeaseId, ReadError, Refusal, Revision,
+};
 
 use super::target::{Setback, Target};
 use crate::error::ArchiveError;
@@ -152,10 +154,15 @@ impl<'t> Segment<'t> {
         if self.known_leases.len() >= KNOWN_LEASES_MAX {
             self.known_leases.clear();
         }
-        let new_lease =
-            event.after.as_ref().and_then(|put| put.lease).filter(|id| self.known_leases.insert(*id));
-        if let Some(lease) = new_lease.and_then(|id| leases::find_stale(&self.target.worker, id)) {
-            self.encoder.lease(lease);
+        if let Some(id) =
+            event.after.as_ref().and_then(|put| put.lease).filter(|id| self.known_leases.insert(*id))
+        {
+            // A later write of the key may have ended an implicit lease already.
+            let of_event =
+                || event.new_lease.as_deref().map(|terms| Lease::new(terms.clone(), event.time_ms, 0));
+            if let Some(lease) = leases::find_stale(&self.target.worker, id).or_else(of_event) {
+                self.encoder.lease(lease);
+            }
         }
         if self.last.is_none_or(|(revision, _)| revision < event.revision) {
             self.first_ms.get_or_insert(event.time_ms);

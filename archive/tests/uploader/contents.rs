@@ -10,7 +10,8 @@ use vaultdb_kit::clusters::{deadline, eventually};
 use vaultdb_kv::follow::{FollowOutcome, FollowStep, KeyChange, Source, StagingKind};
 use vaultdb_kv::transaction::{Attach, Operation, Txn};
 use vaultdb_kv::{
-    unix_ms, ApplyResult, Command, KeyBounds, KeySet, Lease, LeaseId, LeaseTerms, Ttl, Versioned, Write,
+    unix_ms, version, ApplyResult, Command, KeyBounds, KeySet, Lease, LeaseChoice, LeaseId, LeaseTerms, Ttl,
+    Versioned, Write,
 };
 
 use crate::faulty_store::{Fault, FaultyStore, Request};
@@ -47,6 +48,31 @@ async fn an_encrypted_directory_has_every_revision_with_its_leases() {
         // Compression alone could hide the text, too.
         assert!(bytes.starts_with(b"age-encryption.org/v1"), "{object}");
         assert!(!String::from_utf8_lossy(&bytes).contains("in plain text"), "{object}");
+    }
+}
+
+#[actix_rt::test]
+async fn a_key_keeps_its_ttl_although_the_next_write_has_ended_its_lease() {
+    let (mut node, store) = (Node::start(), FaultyStore::default());
+    node.commit(Command::RaiseVersion { to: version::IMPLICIT_LEASES });
+    node.write();
+    let uploader = node.upload(store.archive(), options());
+    uploader.wait_current().await;
+
+    // The uploader runs on this thread, so it sees neither write before both are applied.
+    let written = [7, 8].map(|id| {
+        let terms = LeaseTerms {
+            id: LeaseId::new(id).unwrap(),
+            ttl: Ttl::try_from(86_400).unwrap(),
+            owner: Some("app".into()),
+        };
+        let pairs = vec![(key("session"), "cart".into())];
+        (node.commit(Write::SetLeased { pairs, lease: LeaseChoice::New(terms.clone()) }), terms)
+    });
+    uploader.wait_current().await;
+    for (revision, terms) in written {
+        let (_, _, leases) = node.restore(&store.intact(), Target::Revision(revision)).await;
+        assert!(leases.iter().any(|lease| lease.terms == terms), "{leases:?}");
     }
 }
 

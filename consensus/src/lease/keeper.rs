@@ -85,7 +85,7 @@ impl LeaseKeeper {
         let now = state.clock.at(Instant::now());
         let answer = |&KeepAliveRequest { id, renew }| match leases.get(id) {
             _ if state.is_following && renew => KeepAliveResponse::AskAgain,
-            Some(lease) if state.is_following && lease.is_ending => KeepAliveResponse::Ended,
+            Some(lease) if state.is_following && lease.is_ending() => KeepAliveResponse::Ended,
             Some(lease) if state.is_following => KeepAliveResponse::Alive(LeaseTime {
                 ttl: lease.terms.ttl,
                 remaining: lease.terms.ttl.duration(),

@@ -46,7 +46,7 @@ struct Timer {
 enum Phase {
     Running,
     Saved,
-    /// It was renewed, but its saved remaining time is not known to be cleared.
+    /// It was renewed, but the entry that clears its saved time and makes it explicit is not known to be applied.
     Clearing,
     Expired,
 }
@@ -56,7 +56,7 @@ impl Timers {
     pub fn start(&mut self, lease: &Lease, now: Duration) {
         self.timers.entry(lease.stamp()).or_insert_with(|| {
             let (phase, remaining) = match lease.saved_remaining {
-                _ if lease.is_ending => (Phase::Expired, Duration::ZERO),
+                _ if lease.is_ending() => (Phase::Expired, Duration::ZERO),
                 Some(saved) => (Phase::Saved, saved.duration()),
                 None => (Phase::Running, lease.terms.ttl.duration()),
             };
@@ -82,13 +82,17 @@ impl Timers {
             timer.renewed = Some(now);
         }
         timer.allow_for_outage(ttl, reading);
-        if renew && timer.phase == Phase::Saved {
+        // The log can shorten a lease that has a saved time, and an implicit one, which ends with its keys.
+        let is_implicit = timer.phase == Phase::Running
+            && lease.is_implicit()
+            && !failpoint::is_on("renewed-lease-stays-implicit");
+        if renew && (timer.phase == Phase::Saved || is_implicit) {
             self.checks.remove(&(timer.check_at, stamp));
             self.checks.insert((now, stamp));
             (timer.phase, timer.check_at) = (Phase::Clearing, now);
         }
         match timer.phase {
-            _ if lease.is_ending => KeepAliveResponse::Ended,
+            _ if lease.is_ending() => KeepAliveResponse::Ended,
             Phase::Expired | Phase::Clearing if renew => KeepAliveResponse::AskAgain,
             _ => KeepAliveResponse::Alive(LeaseTime { ttl, remaining: timer.deadline.saturating_sub(now) }),
         }
@@ -183,7 +187,7 @@ impl Timer {
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::{LeaseId, LeaseTerms};
+    use vaultdb_kv::{LeaseId, LeaseState, LeaseTerms};
 
     use super::*;
 
@@ -275,6 +279,19 @@ mod tests {
         scene.timers.committed(&[(scene.lease.stamp(), clear)]);
         assert!(scene.renews(333));
         assert_eq!(scene.due(632), None);
+    }
+
+    #[test]
+    fn a_keepalive_waits_until_an_implicit_lease_is_explicit() {
+        let clear = LeaseUpdate::SaveRemaining(None);
+        let mut scene = Scene::new(10, None);
+        scene.lease.state = LeaseState::Implicit;
+        assert_eq!(scene.due(1), None);
+        assert!(!scene.renews(9));
+        assert_eq!(scene.due(11), Some(clear));
+        scene.lease.state = LeaseState::Explicit;
+        scene.timers.committed(&[(scene.lease.stamp(), clear)]);
+        assert!(scene.renews(12));
     }
 
     #[test]

@@ -73,7 +73,8 @@ async fn a_lease_survives_a_lost_quorum_and_then_expires() {
 #[tokio::test]
 async fn keepalives_do_not_wait_for_the_apply() {
     let (cluster, id, later) = (Cluster::start(1).await, LeaseId::random(), LeaseId::random());
-    commit(&cluster, [leased_key(id, 2)]).await;
+    let terms = LeaseTerms { id, ttl: 2.try_into().unwrap(), owner: None };
+    commit(&cluster, [Write::GrantLease(terms).into()]).await;
     let (node, stall) = (&cluster.nodes[0], cluster.stall_apply(0).await);
     node.propose(vec![leased_key(later, 60).into()], Instant::now(), deadline(100)).await;
     for _ in 0..10 {
@@ -87,6 +88,21 @@ async fn keepalives_do_not_wait_for_the_apply() {
     for id in [id, later] {
         node.lease_time(id, true, deadline(20_000)).await.unwrap();
     }
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn the_lease_of_a_write_outlives_its_key_only_after_a_keepalive() {
+    let (cluster, [renewed, unused]) = (Cluster::start(3).await, [(); 2].map(|()| LeaseId::random()));
+    commit(&cluster, [leased_key(renewed, 600), leased_key(unused, 600)]).await;
+    let follower = &cluster.nodes[cluster.others(&[cluster.leader().await])[0]];
+    follower.lease_time(renewed, true, deadline(20_000)).await.unwrap();
+    // Asking for the time is no keepalive.
+    follower.lease_time(unused, false, deadline(20_000)).await.unwrap();
+    commit(&cluster, [renewed, unused].map(|id| Command::Delete { key: Key::new(id.to_string()).unwrap() }))
+        .await;
+    follower.lease_time(renewed, true, deadline(20_000)).await.unwrap();
+    assert_eq!(follower.lease_time(unused, true, deadline(20_000)).await, Err(Refusal::LeaseNotFound.into()));
     cluster.stop().await;
 }
 

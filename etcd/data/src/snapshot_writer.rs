@@ -109,7 +109,7 @@ impl SnapshotWriter {
     fn add_record(&mut self, (key, stored): Record) -> io::Result<()> {
         let Versioned { value, revision, created, version, lease } = stored;
         if let Some(id) = lease {
-            // One that is missing has ended while the backup was made. Without it, etcd would keep the key for ever.
+            // A lease that is missing was ending when the backup was made. Without it, etcd would keep the key for ever.
             self.leases.entry(bits(id)).or_insert(Ttl::MIN);
         }
         self.newest_change = self.newest_change.max(revision);

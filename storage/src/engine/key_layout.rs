@@ -275,11 +275,17 @@ mod tests {
         }
         assert_eq!(event_key(position), [0, b'E', 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 3]);
         let (key, previous) = (Key::new("k").expect("short"), Previous::At(Position::first_of(6)));
-        let event = Event { key, record, previous, time_ms: 7, offset_bytes: 8, author: None };
+        let event =
+            Event { key, record, previous, time_ms: 7, offset_bytes: 8, author: None, new_lease: None };
         let authored = Event { author: Some(decode("it", &[1, 1, b'a']).expect("a name")), ..event.clone() };
         assert_eq!(encode(&authored)[12..], [3, 1, 6, 0, 1, b'a', 7, 8]);
         assert_eq!(Event::skim(&encode(&authored)[1..]), Ok((position, &[][..])));
         assert_eq!(decode::<Event>("it", &encode(&authored)).expect("just encoded"), authored);
+        let terms = decode("it", &[1, 18, 30, 1, 1, b'o']).expect("the terms of a lease");
+        let leased = Event { new_lease: Some(terms), ..authored };
+        assert_eq!(encode(&leased)[12..], [4, 1, 6, 0, 1, 1, b'a', 18, 30, 1, 1, b'o', 7, 8]);
+        assert_eq!(Event::skim(&encode(&leased)[1..]), Ok((position, &[][..])));
+        assert_eq!(decode::<Event>("it", &encode(&leased)).expect("just encoded"), leased);
         assert_eq!(encode(&vec![event]), [1, 1, 1, b'k', 130, 2, 3, 4, 5, 1, 18, 1, b'v', 1, 6, 0, 7, 8]);
         assert_eq!(encode(&(Some(7u64), 1u64)), [1, 1, 7, 1]);
         assert_eq!(numbered_key(TERM, 258), [0, b't', 0, 0, 0, 0, 0, 0, 1, 2]);

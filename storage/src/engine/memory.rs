@@ -109,8 +109,15 @@ impl MemoryEngine {
     /// An engine with only the records, which shares their values.
     pub(crate) fn copy(&self) -> (Self, AppliedState) {
         let state = self.state.read();
-        let copy = State { data: state.data.clone(), ..State::default() };
+        let copy = State { data: state.data.clone(), leases: state.leases.clone(), ..State::default() };
         (Self { state: RwLock::new(copy) }, state.metadata.applied.clone())
+    }
+
+    /// See [`View::leases`](crate::View::leases).
+    pub(crate) fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Vec<Lease> {
+        let state = self.state.read();
+        let rest = state.leases.range((after.map_or(Unbounded, Excluded), Unbounded)).map(|(_, lease)| lease);
+        rest.filter(|lease| !lease.is_ending()).take(leases_max).cloned().collect()
     }
 
     pub(crate) fn revision(&self) -> Revision {

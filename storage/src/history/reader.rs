@@ -209,7 +209,9 @@ impl EventLookup<'_> {
         };
         let key = event.key.clone();
         let after = self.reader.load(event.record.clone())?;
-        Ok(Some(KeyEvent { key, revision: event.position().revision, time_ms: event.time_ms, before, after }))
+        let revision = event.position().revision;
+        let new_lease = event.new_lease.clone();
+        Ok(Some(KeyEvent { key, revision, time_ms: event.time_ms, before, after, new_lease }))
     }
 
     /// The key as it was before an event.

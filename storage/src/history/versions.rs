@@ -44,7 +44,7 @@ pub(crate) fn read(
             time_ms = reader.engine()?.event(position, true)?.map_or(0, |event| event.time_ms);
         }
         let after = reader.load(record)?;
-        versions.push(KeyEvent { key: key.clone(), revision, time_ms, before: None, after });
+        versions.push(KeyEvent { key: key.clone(), revision, time_ms, before: None, after, new_lease: None });
     }
     reader.check_intact(oldest).map(|()| (versions, false))
 }

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
 
+use parking_lot::RwLockWriteGuard;
 use vaultdb_kv::limits::{LEASED_KEY_BYTES_MAX, LEASES_MAX};
-use vaultdb_kv::{Key, Lease, LeaseId, LeaseStamp, LeaseTerms, Refusal, Ttl};
+use vaultdb_kv::{failpoint, Key, Lease, LeaseId, LeaseStamp, LeaseState, LeaseTerms, Refusal, Ttl};
 
 /// What a key counts against [`LEASED_KEY_BYTES_MAX`] besides its name.
 const KEY_OVERHEAD_BYTES: usize = 96;
@@ -16,6 +17,8 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 const WRITES_PER_ENDED_KEY: u64 = 4;
 /// Only a compaction frees that space, and it may write all of it again first.
 const COPIES_DURING_COMPACTION: u64 = 2;
+/// Keepalives wait for the lock of the leases while this many are removed, or their keys counted.
+const CHANGES_PER_LOCK: usize = 1_000;
 
 /// Entries that change leases wait for it, so read a few thousand items at most.
 pub type LeasesGuard<'s> = parking_lot::RwLockReadGuard<'s, Leases>;
@@ -62,10 +65,7 @@ impl LeaseChanges {
         self.keys.extend(later.keys.iter().map(|(key, exists)| (key.clone(), *exists)));
     }
 
-    pub(crate) fn move_key(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
-        if from == to {
-            return;
-        }
+    fn move_key(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
         for (id, added) in from.map(|id| (id, -1)).into_iter().chain(to.map(|id| (id, 1))) {
             *self.key_counts.entry(id).or_default() += added;
             self.key_bytes += added * key_bytes(key.as_bytes()).cast_signed();
@@ -138,6 +138,11 @@ impl Leases {
         self.key_counts.get(&id).copied().unwrap_or(0)
     }
 
+    /// What all leased keys count against [`LEASED_KEY_BYTES_MAX`].
+    pub fn key_bytes(&self) -> usize {
+        self.key_bytes
+    }
+
     /// The most disk space that the end of all leases takes before it frees any.
     pub(crate) fn ending_bytes(&self) -> u64 {
         self.key_bytes as u64 * WRITES_PER_ENDED_KEY * COPIES_DURING_COMPACTION
@@ -154,22 +159,40 @@ impl Leases {
         self.key_bytes += key_bytes(key);
     }
 
-    /// Applies all but [`LeaseChanges::key_counts`].
-    pub(crate) fn replace_leases(&mut self, changes: &LeaseChanges) {
-        for (id, lease) in &changes.leases {
-            if let Some(old) = self.by_id.remove(id) {
-                self.stamps.remove(&old.stamp());
-                self.deleted_until.remove(id);
-            }
-            if let Some(lease) = lease {
-                self.insert(lease.clone());
-            }
+    /// Applies the changes of a batch. One delete can end all leases, so this lets readers in from time to time.
+    pub(crate) fn apply(leases: &mut RwLockWriteGuard<'_, Self>, changes: &LeaseChanges) {
+        // The leader finds new leases in the order of their stamps, so they must all appear at once.
+        for lease in changes.leases.values().flatten() {
+            leases.remove(lease.terms.id);
+            leases.insert(lease.clone());
         }
-        self.deleted_until.extend(changes.deleted_until.clone());
-        self.key_bytes = self.key_bytes.saturating_add_signed(changes.key_bytes);
+        leases.deleted_until.extend(changes.deleted_until.clone());
+        leases.key_bytes = leases.key_bytes.saturating_add_signed(changes.key_bytes);
+        let mut steps = 0_usize;
+        let mut admit_readers = |leases: &mut RwLockWriteGuard<'_, Self>| {
+            steps += 1;
+            if steps.is_multiple_of(CHANGES_PER_LOCK) {
+                RwLockWriteGuard::bump(leases);
+            }
+        };
+        for (id, _) in changes.leases.iter().filter(|(_, lease)| lease.is_none()) {
+            leases.remove(*id);
+            admit_readers(leases);
+        }
+        for (id, added) in &changes.key_counts {
+            leases.add_to_count(*id, *added);
+            admit_readers(leases);
+        }
     }
 
-    pub(crate) fn add_to_count(&mut self, id: LeaseId, added: isize) {
+    fn remove(&mut self, id: LeaseId) {
+        if let Some(old) = self.by_id.remove(&id) {
+            self.stamps.remove(&old.stamp());
+            self.deleted_until.remove(&id);
+        }
+    }
+
+    fn add_to_count(&mut self, id: LeaseId, added: isize) {
         match self.key_count(id).saturating_add_signed(added) {
             0 => self.key_counts.remove(&id),
             count => self.key_counts.insert(id, count),
@@ -182,11 +205,13 @@ pub(crate) struct LeaseDraft<'s> {
     before: &'s Leases,
     pub(crate) changes: LeaseChanges,
     count: usize,
+    /// The implicit leases that have lost their last key in the current entry.
+    abandoned: Vec<LeaseId>,
 }
 
 impl<'s> LeaseDraft<'s> {
     pub(crate) fn new(before: &'s Leases) -> Self {
-        Self { before, changes: LeaseChanges::default(), count: before.count() }
+        Self { before, changes: LeaseChanges::default(), count: before.count(), abandoned: Vec::new() }
     }
 
     pub(crate) fn get(&self, id: LeaseId) -> Option<&Lease> {
@@ -194,13 +219,43 @@ impl<'s> LeaseDraft<'s> {
     }
 
     pub(crate) fn takes_keys(&self, id: LeaseId) -> bool {
-        self.get(id).is_some_and(|lease| !lease.is_ending)
+        self.get(id).is_some_and(|lease| !lease.is_ending())
     }
 
     pub(crate) fn key_count(&self, id: LeaseId) -> usize {
         self.before
             .key_count(id)
             .saturating_add_signed(self.changes.key_counts.get(&id).copied().unwrap_or(0))
+    }
+
+    /// Detaches a key from one lease and attaches it to another. If it is the first key of an implicit lease, returns that lease.
+    pub(crate) fn move_key(
+        &mut self,
+        key: &Key,
+        from: Option<LeaseId>,
+        to: Option<LeaseId>,
+    ) -> Option<&Lease> {
+        if from == to {
+            return None;
+        }
+        self.changes.move_key(key, from, to);
+        self.abandoned.extend(from.filter(|id| self.is_abandoned(*id)));
+        let first = to.filter(|id| self.key_count(*id) == 1)?;
+        self.get(first).filter(|lease| lease.is_implicit())
+    }
+
+    /// Ends the implicit leases that the current entry has left without a key.
+    pub(crate) fn end_abandoned(&mut self) {
+        while let Some(id) = self.abandoned.pop() {
+            if self.is_abandoned(id) {
+                self.remove(id);
+            }
+        }
+    }
+
+    fn is_abandoned(&self, id: LeaseId) -> bool {
+        let is_empty = self.key_count(id) == 0 || failpoint::is_on("lease-ends-with-any-key");
+        is_empty && self.get(id).is_some_and(Lease::is_implicit)
     }
 
     fn key_bytes(&self) -> usize {
@@ -239,7 +294,10 @@ impl<'s> LeaseDraft<'s> {
     /// A key of the source may name a lease that had ended when the source was asked for it.
     pub(crate) fn ensure(&mut self, id: Option<LeaseId>) {
         if let Some(id) = id.filter(|id| self.get(*id).is_none()) {
-            self.put(Lease { is_ending: true, ..Lease::new(LeaseTerms::of_source(id, Ttl::MIN), 0, 0) });
+            self.put(Lease {
+                state: LeaseState::Ending,
+                ..Lease::new(LeaseTerms::of_source(id, Ttl::MIN), 0, 0)
+            });
         }
     }
 
@@ -264,7 +322,7 @@ impl<'s> LeaseDraft<'s> {
     /// The keys of the lease up to `last` are deleted, and it takes no new ones.
     pub(crate) fn end_partly(&mut self, lease: Lease, last: Key) {
         self.changes.deleted_until.insert(lease.terms.id, last);
-        self.replace(Lease { is_ending: true, ..lease });
+        self.replace(Lease { state: LeaseState::Ending, ..lease });
     }
 
     /// The first keys of a lease, in ascending order. `read` finds those before the batch.

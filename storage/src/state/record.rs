@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
 use vaultdb_kv::transaction::ReadPoint;
-use vaultdb_kv::{AuthorName, Key, LeaseId, ListItem, Revision, Value, Versioned};
+use vaultdb_kv::{AuthorName, Key, LeaseId, LeaseTerms, ListItem, Revision, Value, Versioned};
 
 /// What an event takes on disk besides keys and values, roughly.
 const EVENT_OVERHEAD_BYTES: usize = 40;
@@ -215,55 +215,65 @@ pub(crate) struct Event {
     pub(crate) offset_bytes: u64,
     /// Only the first event of a revision has one.
     pub(crate) author: Option<AuthorName>,
+    /// See [`KeyEvent::new_lease`](vaultdb_kv::KeyEvent::new_lease).
+    pub(crate) new_lease: Option<Box<LeaseTerms>>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct EncodedEvent<K = Key, R = Record, P = Box<Record>, A = AuthorName>(
+struct EncodedEvent<K = Key, R = Record, P = Box<Record>, A = AuthorName, L = Box<LeaseTerms>>(
     K,
     R,
-    PreviousAndAuthor<P, A>,
+    PreviousAndExtras<P, A, L>,
     u64,
     u64,
 );
 
 /// postcard encodes the first three variants like [`Previous`], which is what the cluster versions before 5 have.
 #[derive(Serialize, Deserialize)]
-enum PreviousAndAuthor<R, A> {
+enum PreviousAndExtras<R, A, L> {
     None,
     At(Position),
     Copy(R),
     Authored(Previous<R>, A),
+    /// Only cluster version 7 and later ones have this variant.
+    WithLease(Previous<R>, Option<A>, L),
 }
 
 impl Serialize for Event {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (plain, previous) = match &self.previous {
-            Previous::None => (PreviousAndAuthor::None, Previous::None),
-            Previous::At(position) => (PreviousAndAuthor::At(*position), Previous::At(*position)),
-            Previous::Copy(old) => (PreviousAndAuthor::Copy(old), Previous::Copy(old)),
+            Previous::None => (PreviousAndExtras::None, Previous::None),
+            Previous::At(position) => (PreviousAndExtras::At(*position), Previous::At(*position)),
+            Previous::Copy(old) => (PreviousAndExtras::Copy(old), Previous::Copy(old)),
         };
-        let both = self.author.as_ref().map_or(plain, |author| PreviousAndAuthor::Authored(previous, author));
-        EncodedEvent(&self.key, &self.record, both, self.time_ms, self.offset_bytes).serialize(serializer)
+        let all = match (&self.author, &self.new_lease) {
+            (None, None) => plain,
+            (Some(author), None) => PreviousAndExtras::Authored(previous, author),
+            (author, Some(terms)) => PreviousAndExtras::WithLease(previous, author.as_ref(), terms),
+        };
+        EncodedEvent(&self.key, &self.record, all, self.time_ms, self.offset_bytes).serialize(serializer)
     }
 }
 
 impl From<EncodedEvent> for Event {
-    fn from(EncodedEvent(key, record, both, time_ms, offset_bytes): EncodedEvent) -> Self {
-        let (previous, author) = match both {
-            PreviousAndAuthor::None => (Previous::None, None),
-            PreviousAndAuthor::At(position) => (Previous::At(position), None),
-            PreviousAndAuthor::Copy(old) => (Previous::Copy(old), None),
-            PreviousAndAuthor::Authored(previous, author) => (previous, Some(author)),
+    fn from(EncodedEvent(key, record, all, time_ms, offset_bytes): EncodedEvent) -> Self {
+        let (previous, author, new_lease) = match all {
+            PreviousAndExtras::None => (Previous::None, None, None),
+            PreviousAndExtras::At(position) => (Previous::At(position), None, None),
+            PreviousAndExtras::Copy(old) => (Previous::Copy(old), None, None),
+            PreviousAndExtras::Authored(previous, author) => (previous, Some(author), None),
+            PreviousAndExtras::WithLease(previous, author, terms) => (previous, author, Some(terms)),
         };
-        Self { key, record, previous, time_ms, offset_bytes, author }
+        Self { key, record, previous, time_ms, offset_bytes, author, new_lease }
     }
 }
 
 impl Event {
     /// The position of an encoded event, and what follows it. Unlike decoding, this allocates nothing.
     pub(crate) fn skim(encoded: &[u8]) -> postcard::Result<(Position, &[u8])> {
+        type Terms<'e> = (LeaseId, u64, Option<&'e [u8]>);
         type Borrowed<'e> =
-            EncodedEvent<&'e [u8], EncodedRecord<&'e [u8]>, EncodedRecord<&'e [u8]>, &'e [u8]>;
+            EncodedEvent<&'e [u8], EncodedRecord<&'e [u8]>, EncodedRecord<&'e [u8]>, &'e [u8], Terms<'e>>;
         let (EncodedEvent(_, EncodedRecord(position, ..), ..), rest) =
             postcard::take_from_bytes::<Borrowed<'_>>(encoded)?;
         Ok((position, rest))
@@ -282,7 +292,9 @@ impl Event {
     pub(crate) fn inline_bytes(&self) -> usize {
         let copied = if let Previous::Copy(old) = &self.previous { old.value.inline_len() } else { 0 };
         let author = self.author.as_ref().map_or(0, |author| author.as_str().len());
-        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + self.record.value.inline_len() + copied + author
+        let lease = self.new_lease.as_deref().map_or(0, LeaseTerms::bytes);
+        let content = self.key.as_bytes().len() + self.record.value.inline_len();
+        EVENT_OVERHEAD_BYTES + content + copied + author + lease
     }
 }
 

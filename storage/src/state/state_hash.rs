@@ -88,7 +88,7 @@ impl StateHash {
                 Write::Delete { key } => self.add(key.as_bytes()),
                 // Its outcome and its events are all that it means.
                 Write::Txn(_) => {}
-                Write::GrantLease(terms) => self.add_terms(terms),
+                Write::GrantLease(terms) | Write::GrantImplicitLease(terms) => self.add_terms(terms),
                 Write::SetLeased { pairs, lease } => {
                     self.add_pairs(pairs);
                     if let LeaseChoice::New(terms) = lease {
@@ -186,6 +186,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
                 Write::Delete { .. } => (6, 1),
                 Write::Txn(_) => (11, 0),
                 Write::GrantLease(_) => (14, 1),
+                Write::GrantImplicitLease(_) => (14, 2),
                 Write::SetLeased { pairs, .. } => (15, count(pairs)),
             },
             Command::AdvanceRevision { .. } => (7, 1),

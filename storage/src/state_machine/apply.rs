@@ -9,7 +9,7 @@ use vaultdb_kv::lease_access::{writes_all, LeaseAccess, LeaseRules, LeaseUse};
 use vaultdb_kv::settings::SettingsChange;
 use vaultdb_kv::{
     failpoint, version, Applied, ApplyResult, Author, AuthorName, Command, Condition, ConditionalWrite, Key,
-    Need, Principal, Refusal, Revision, Tokens, Value, Write,
+    LeaseState, Need, Principal, Refusal, Revision, Tokens, Value, Write,
 };
 
 use super::follow_writes::FollowWrites;
@@ -81,6 +81,8 @@ pub(super) fn evaluate<'b, 'e>(
         } else if !keys.incomplete.is_empty() {
             *bulk = Some(keys.write_events()?);
         }
+        // One transaction may take the last key from a lease and attach another, so this comes after all writes of the entry.
+        keys.leases.end_abandoned();
         if Checkpoints::is_due(log_id.index) {
             checkpoints.push(Checkpoint { index: log_id.index, version: keys.version, hash: *hash });
         }
@@ -324,14 +326,17 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 }
             }
             Write::Delete { key } => self.failed_condition(conditions, std::iter::once(key))?,
-            Write::Txn(_) | Write::GrantLease(_) => None,
+            Write::Txn(_) | Write::GrantLease(_) | Write::GrantImplicitLease(_) => None,
         };
         let result = match (failed, &conditional.write) {
             (Some(result), _) => result,
             (None, Write::Set { pairs }) => self.keys.set(pairs, None).map(|()| ApplyResult::Set)?,
             (None, Write::Delete { key }) => ApplyResult::Deleted { existed: self.keys.delete(key)? },
             (None, Write::Txn(txn)) => or_refused(self.keys.transact(txn))?,
-            (None, Write::GrantLease(terms)) => or_refused(self.leases().grant(terms))?,
+            (None, Write::GrantLease(terms)) => or_refused(self.leases().grant(terms, LeaseState::Explicit))?,
+            (None, Write::GrantImplicitLease(terms)) => {
+                or_refused(self.leases().grant(terms, LeaseState::Implicit))?
+            }
             (None, Write::SetLeased { pairs, lease }) => or_refused(self.leases().set(pairs, lease))?,
         };
         Ok(self.answer(result))
@@ -370,7 +375,7 @@ fn is_allowed(
     let rules = LeaseRules { tokens, mode: author.mode() };
     let (wanted, ids) = LeaseUse::of(command);
     // The command itself reports a lease that does not exist. One that is ending loses its keys anyway.
-    for lease in ids.into_iter().filter_map(|id| keys.leases.get(id)).filter(|lease| !lease.is_ending) {
+    for lease in ids.into_iter().filter_map(|id| keys.leases.get(id)).filter(|lease| !lease.is_ending()) {
         let stored = keys.overlay.stored;
         let read = |range: LeaseKeyRange<'_>| stored.engine()?.lease_keys(range, stored.may_wait);
         let first_after = |after: Option<&Key>| {
@@ -414,7 +419,7 @@ fn may_run(user: &Principal, command: &Command) -> bool {
             Write::Set { pairs } | Write::SetLeased { pairs, .. } => may_set(pairs),
             Write::Delete { key } => may_write(key),
             Write::Txn(txn) => txn.needs().all(|need| user.allows(&need)),
-            Write::GrantLease(_) => user.allows(&Need::NewLease),
+            Write::GrantLease(_) | Write::GrantImplicitLease(_) => user.allows(&Need::NewLease),
         },
         Command::RevokeLease { .. } => true,
         _ => user.allows(&Need::Admin),

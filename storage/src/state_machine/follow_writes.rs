@@ -8,7 +8,7 @@ use vaultdb_kv::follow::{
     CopyProgress, CredentialChange, CredentialReport, Credentials, FollowCommand, FollowOutcome, FollowState,
     FollowStep, Following, KeyChange, Pause, Source, SourceLease, Staging, StagingKind, TakenCredentials,
 };
-use vaultdb_kv::{version, KeyBounds, KeySet, Lease, LeaseTerms, Revision};
+use vaultdb_kv::{version, KeyBounds, KeySet, Lease, LeaseState, LeaseTerms, Revision};
 
 use super::key_writes::KeyWrites;
 use super::source_changes::{self, LargeWrite};
@@ -290,10 +290,10 @@ impl FollowWrites<'_, '_, '_> {
         }
         for &(id, ttl) in source_leases {
             match (ttl, leases.get(id).cloned()) {
-                (Some(ttl), Some(known)) if known.terms.ttl == ttl && !known.is_ending => {}
+                (Some(ttl), Some(known)) if known.terms.ttl == ttl && !known.is_ending() => {}
                 (Some(ttl), _) => leases.put(Lease::new(LeaseTerms::of_source(id, ttl), time_ms, log_index)),
                 (None, Some(_)) if leases.key_count(id) == 0 => leases.remove(id),
-                (None, Some(known)) => leases.put(Lease { is_ending: true, ..known }),
+                (None, Some(known)) => leases.put(Lease { state: LeaseState::Ending, ..known }),
                 (None, None) => {}
             }
         }

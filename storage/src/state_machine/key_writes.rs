@@ -310,11 +310,11 @@ impl<'s> KeyWrites<'s> {
             Record { header: Header { position, created, version, lease }, value: self.content(value) };
         let old_lease =
             existing.and_then(|old| old.lease).filter(|_| !failpoint::is_on("key-keeps-old-lease"));
-        self.leases.changes.move_key(key, old_lease, lease);
+        let new_lease = self.leases.move_key(key, old_lease, lease).map(|lease| lease.terms.clone().into());
         self.quotas.count(key, existing_bytes(old), value.map(Value::len));
         let (time_ms, offset_bytes) = (history.time_ms, history.written_bytes);
-        let event =
-            Event { key: key.clone(), record, previous, time_ms, offset_bytes, author: self.author.take() };
+        let author = self.author.take();
+        let event = Event { key: key.clone(), record, previous, time_ms, offset_bytes, author, new_lease };
         history.written_bytes += event.bytes() as u64 + u64::from(kept_bytes);
         history.keys = (history.keys + u64::from(version > 0)).saturating_sub(u64::from(existing.is_some()));
         (self.history, self.last) = (Some(history), Some(position));

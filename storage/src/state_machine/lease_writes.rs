@@ -2,8 +2,8 @@
 
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, LEASE_PART_KEYS_MAX};
 use vaultdb_kv::{
-    version, ApplyResult, AuthorName, Key, Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseTerms, LeaseUpdate,
-    Refusal, Value,
+    version, ApplyResult, AuthorName, Key, Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseState, LeaseTerms,
+    LeaseUpdate, Refusal, Value,
 };
 
 use super::key_writes::KeyWrites;
@@ -19,9 +19,13 @@ pub(super) struct LeaseWrites<'k, 's> {
 
 impl LeaseWrites<'_, '_> {
     /// Takes no revision.
-    pub(super) fn grant(&mut self, terms: &LeaseTerms) -> Result<ApplyResult, ReadFailure> {
+    pub(super) fn grant(
+        &mut self,
+        terms: &LeaseTerms,
+        state: LeaseState,
+    ) -> Result<ApplyResult, ReadFailure> {
         let time_ms = self.keys.history.ok_or(Refusal::NoHistory)?.time_ms;
-        self.keys.leases.grant(Lease::new(terms.clone(), time_ms, self.log_index))?;
+        self.keys.leases.grant(Lease { state, ..Lease::new(terms.clone(), time_ms, self.log_index) })?;
         Ok(ApplyResult::Leased { id: terms.id })
     }
 
@@ -33,7 +37,8 @@ impl LeaseWrites<'_, '_> {
         pairs.iter().try_for_each(|(key, _)| self.keys.check_room_to_attach(key))?;
         let id = lease.id();
         if let LeaseChoice::New(terms) = lease {
-            self.grant(terms)?;
+            let is_implicit = self.keys.version >= version::IMPLICIT_LEASES;
+            self.grant(terms, if is_implicit { LeaseState::Implicit } else { LeaseState::Explicit })?;
         } else if !self.keys.leases.takes_keys(id) {
             return Err(Refusal::LeaseNotFound.into());
         }
@@ -74,7 +79,10 @@ impl LeaseWrites<'_, '_> {
                     self.revoke(stamp.id)?;
                 }
                 LeaseUpdate::SaveRemaining(saved_remaining) => {
-                    self.keys.leases.replace(Lease { saved_remaining, ..lease.clone() })
+                    let was_renewed = saved_remaining.is_none();
+                    let state =
+                        if was_renewed && lease.is_implicit() { LeaseState::Explicit } else { lease.state };
+                    self.keys.leases.replace(Lease { saved_remaining, state, ..lease.clone() })
                 }
             }
         }

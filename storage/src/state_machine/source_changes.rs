@@ -167,7 +167,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
             value: keys.content(Some(value)),
         });
         keys.leases.ensure(change.lease());
-        keys.leases.changes.move_key(key, old.and_then(|old| old.header.lease), change.lease());
+        keys.leases.move_key(key, old.and_then(|old| old.header.lease), change.lease());
         keys.quotas.count(key, old.map(|old| old.value_bytes as usize), value(change).map(Value::len));
         if let Some(history) = &mut keys.history {
             history.keys =

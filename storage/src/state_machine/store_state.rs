@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use vaultdb_kv::credentials::{CredentialsAt, RecentCredentials};
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
@@ -36,9 +36,6 @@ use crate::state::state_hash::Checkpoint;
 use crate::state::term_history::TermHistory;
 use crate::state::timeline::Timeline;
 use crate::types::{AppliedState, LogId, Lookup, Op};
-
-/// Counts of keys that are changed under one lock, which keepalives wait for.
-const KEY_COUNTS_PER_LOCK: usize = 1_000;
 
 pub(crate) struct StoreState {
     engine: RwLock<EngineHandle>,
@@ -218,16 +215,9 @@ impl StoreState {
     }
 
     fn apply_leases(&self, changes: &LeaseChanges) {
-        let (mut leases, mut counts) = (self.leases.write(), changes.key_counts.iter());
-        leases.replace_leases(changes);
+        let mut leases = self.leases.write();
+        Leases::apply(&mut leases, changes);
         self.disk.set_lease_bytes(leases.ending_bytes());
-        while counts.len() > 0 {
-            counts
-                .by_ref()
-                .take(KEY_COUNTS_PER_LOCK)
-                .for_each(|(id, added)| leases.add_to_count(*id, *added));
-            RwLockWriteGuard::bump(&mut leases);
-        }
     }
 
     fn publish(&self, metadata: &Metadata, changes: &Changes<'_>) {

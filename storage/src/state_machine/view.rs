@@ -7,7 +7,7 @@
 use std::sync::mpsc::{sync_channel, SyncSender};
 use std::sync::{Arc, Weak};
 
-use vaultdb_kv::{KeyBounds, KeySet, Page, PageFiller, PageRequest, Revision, Value};
+use vaultdb_kv::{KeyBounds, KeySet, Lease, LeaseId, Page, PageFiller, PageRequest, Revision, Value};
 
 use super::store_state::StoreState;
 use crate::engine::interface::{Engine, VisitRecord};
@@ -34,9 +34,30 @@ enum Source {
     History,
 }
 
-struct Request {
-    page: PageRequest,
-    answer: SyncSender<Result<Page, ReadFailure>>,
+enum Request {
+    Page { page: Box<PageRequest>, answer: SyncSender<Result<Page, ReadFailure>> },
+    Leases { after: Option<LeaseId>, leases_max: usize, answer: SyncSender<Result<Vec<Lease>, ReadFailure>> },
+}
+
+impl Request {
+    /// The caller may have gone away, so the response may be dropped.
+    fn serve(&self, engine: &WriteBehindEngine, view: &RocksView<'_>) {
+        match self {
+            Request::Page { page, answer } => {
+                let scan = |bounds, reverse, visit: VisitRecord<'_>| {
+                    let scan = |stretch: &KeyBounds| view.scan_records(stretch, reverse, visit);
+                    engine.for_each_stretch(&bounds, reverse, view.revision, scan)
+                };
+                let load = |position: Position| {
+                    Ok(view.value(position)?.ok_or_else(|| StorageError::missing_value(position.revision))?)
+                };
+                drop(answer.send(fill_page(page, scan, load)));
+            }
+            Request::Leases { after, leases_max, answer } => {
+                drop(answer.send(view.leases(*after, *leases_max).map_err(Into::into)));
+            }
+        }
+    }
 }
 
 impl View {
@@ -55,20 +76,8 @@ impl View {
             if opened.send(Ok((view.revision, view.log_id))).is_err() {
                 return;
             }
-            while let Ok(Request { page, answer }) = requested.recv() {
-                // The caller may have gone away.
-                let read = || {
-                    let scan = |bounds, reverse, visit: VisitRecord<'_>| {
-                        let scan = |stretch: &KeyBounds| view.scan_records(stretch, reverse, visit);
-                        engine.for_each_stretch(&bounds, reverse, view.revision, scan)
-                    };
-                    let load = |position: Position| {
-                        Ok(view
-                            .value(position)?
-                            .ok_or_else(|| StorageError::missing_value(position.revision))?)
-                    };
-                    drop(answer.send(fill_page(&page, scan, load)))
-                };
+            while let Ok(request) = requested.recv() {
+                let read = || request.serve(&engine, &view);
                 // The allocator returns the memory of a thread when that ends, and this one may be idle for long.
                 std::thread::scope(|scope| {
                     let reader = std::thread::Builder::new().name("store-view".into());
@@ -110,9 +119,7 @@ impl View {
         }
         let page = match &self.source {
             Source::Disk(requests) => {
-                let (answer, answered) = sync_channel(1);
-                requests.send(Request { page: request.clone(), answer }).map_err(|_| thread_ended())?;
-                answered.recv().map_err(|_| thread_ended())?
+                ask(requests, |answer| Request::Page { page: request.clone().into(), answer })?
             }
             Source::Memory(data) => fill_page(
                 request,
@@ -138,6 +145,30 @@ impl View {
             None => page,
         }
     }
+
+    /// Returns the leases that follow `after`, which is the last one of the previous call. Those that are ending are left out. This
+    /// may read the disk.
+    pub fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadFailure> {
+        let leases = match &self.source {
+            Source::Disk(requests) => ask(requests, |answer| Request::Leases { after, leases_max, answer })?,
+            Source::Memory(data) => Ok(data.leases(after, leases_max)),
+            Source::History => return Err(StorageError::refused("the history has no leases").into()),
+        };
+        match self.state.upgrade() {
+            Some(state) => state.watched(leases),
+            None => leases,
+        }
+    }
+}
+
+/// Sends a request to the thread of a view, and waits for its response.
+fn ask<T>(
+    requests: &SyncSender<Request>,
+    request: impl FnOnce(SyncSender<T>) -> Request,
+) -> Result<T, StorageError> {
+    let (answer, answered) = sync_channel(1);
+    requests.send(request(answer)).map_err(|_| thread_ended())?;
+    answered.recv().map_err(|_| thread_ended())
 }
 
 /// The thread panicked, since otherwise it ends with the view.

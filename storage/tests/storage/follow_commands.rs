@@ -219,7 +219,7 @@ fn a_copy_must_be_in_order_and_not_newer_than_its_revision() {
 #[test]
 fn a_lease_of_the_source_stays_while_it_has_keys() {
     let (store, id, ttl) = (following(), lease(1), Ttl::try_from(60).unwrap());
-    let known = || store.leases().get(id).map(|lease| (lease.terms.ttl, lease.is_ending));
+    let known = || store.leases().get(id).map(|lease| (lease.terms.ttl, lease.is_ending()));
     run(&store, FollowStep::Apply { after: 10, until: 11, changes: vec![leased(key(2), 11, id)] });
     assert_eq!(known(), Some((Ttl::MIN, true)));
     run(&store, FollowStep::SetLeases(vec![(id, Some(ttl))]));

@@ -238,7 +238,14 @@ fn history_of_an_upgraded_store_begins_with_its_keys() {
     assert_eq!(events(&store, 3), Err(Refusal::Compacted { oldest: 4 }));
     assert_eq!(
         events(&store, 4),
-        Ok(vec![KeyEvent { key: key(1), revision: 5, time_ms: 0, before: Some(old), after: Some(new) }])
+        Ok(vec![KeyEvent {
+            key: key(1),
+            revision: 5,
+            time_ms: 0,
+            before: Some(old),
+            after: Some(new),
+            new_lease: None
+        }])
     );
     assert_eq!(store.stats().keys_estimate, 2);
 

@@ -15,6 +15,7 @@ mod follow_model;
 mod follow_staging;
 mod formats;
 mod history;
+mod implicit_leases;
 mod inline_values;
 mod large_deletes;
 mod leases;

@@ -89,7 +89,7 @@ fn leases_follow_their_keys() {
     let known = store.leases();
     let describe = |lease: &Lease| {
         let keys = store.history(true).unwrap().lease_keys(lease.terms.id, None, usize::MAX).unwrap();
-        (lease.terms.id.get(), lease.terms.ttl.seconds(), lease.is_ending, keys)
+        (lease.terms.id.get(), lease.terms.ttl.seconds(), lease.is_ending(), keys)
     };
     let expected = [
         (2, 7, false, vec![key(5)]),

@@ -30,6 +30,8 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("lease-clock-never-stops", "keepalives", "leases run out while there is no quorum"),
     ("keepalive-waits-for-apply", "keepalives", "leases run out while keepalives wait for a slow apply"),
     ("key-keeps-old-lease", "keepalives", "a key that has a new lease is deleted with the old one"),
+    ("lease-ends-with-any-key", "expiring_keys", "the lease of a write ends although it has another key"),
+    ("renewed-lease-stays-implicit", "expiring_keys", "a lease that was just renewed ends with its last key"),
     ("lock-out-of-turn", "locks", "a waiter takes the lock when the waiter before it leaves"),
     ("lock-cleanup-unconditional", "locks", "a request is removed by the cleanup of its first attempt"),
     ("priority-without-delay", "zones", "leadership returns to a zone as soon as it is up"),

@@ -14,6 +14,8 @@ pub enum Service {
     Transactions,
     Watches,
     Leases,
+    /// Writes the same keys again and again, each time with a TTL.
+    ExpiringKeys,
     Locks,
     Compactions,
     /// Asks for the revision at a time, as an undo does.
@@ -103,6 +105,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "chaos",
     "clocks",
     "damage",
+    "expiring_keys",
     "flapping",
     "formation",
     "gray",

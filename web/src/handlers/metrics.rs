@@ -162,6 +162,7 @@ fn write_store(page: &mut Page, status: &NodeStatus) {
     page.gauge("vaultdb_store_oldest_revision", "Oldest revision in the history.", store.oldest_revision);
     page.gauge("vaultdb_store_keys_estimate", "Estimated keys in the local store.", store.keys_estimate);
     page.gauge("vaultdb_leases", "Leases in the local store.", store.leases);
+    page.gauge("vaultdb_leases_max", "Leases at which this node refuses new ones.", status.leases_max);
     page.gauge("vaultdb_store_disk_bytes", "Bytes of the local store on disk.", store.disk_bytes);
     page.counter("vaultdb_cache_hits_total", "Reads served from the cache.", cache.hits);
     page.counter("vaultdb_cache_misses_total", "Reads not served from the cache.", cache.misses);

@@ -182,7 +182,7 @@ async fn increment_expiring(
     }
     for round in 0..LEASES_MAX {
         let terms = call.caller.new_lease(None, ttl);
-        let (lease, _) = leases::grant(&node, terms, key_of(("grant", round)), deadline).await?;
+        let (lease, _) = leases::grant_implicit(&node, terms, key_of(("grant", round)), deadline).await?;
         let value = Some(by.to_string().into());
         let create =
             Operation::Set { key: key.clone(), value, lease: Attach::To(Some(lease)), with_before: false };

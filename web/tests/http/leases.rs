@@ -157,3 +157,19 @@ fn undo_leaves_leased_keys_alone() {
     assert!(report["complete"] == true && report["leased"] == 2, "{report}");
     assert!(server.fake.keys() == 1 && server.fake.value(b"live").is_some());
 }
+
+#[test]
+fn keys_that_are_written_again_and_again_keep_one_lease_each() {
+    let server = TestServer::start().upgraded();
+    let granted = grant(&server);
+    for _ in 0..3 {
+        server.put("/v1/kv/app/session?ttl=30m", "cart").ok();
+        server.delete("/v1/kv/app/attempts").ok();
+        server.post("/v1/incr/app/attempts?ttl=30m", "").ok();
+        server.put(&format!("/v1/kv/app/service?lease={granted}"), "up").ok();
+        assert_eq!(lease_count(&server), 3);
+    }
+    server.delete("/v1/kv?prefix=app/").ok();
+    assert_eq!(lease_count(&server), 1);
+    server.get(&format!("/v1/leases/{granted}")).ok();
+}

@@ -24,6 +24,8 @@ pub(crate) struct Observation<'a> {
     /// `None` until consensus has started.
     pub replica: Option<(&'a dyn Replica, &'a ClusterStatus)>,
     pub connections: &'a [ConnectionUsage],
+    /// The number of leases at which this node refuses new ones.
+    pub leases_max: usize,
     /// `None` in a cluster without security.
     pub secrets: Option<&'a ClusterSecrets>,
     /// Of the operator's certificate.

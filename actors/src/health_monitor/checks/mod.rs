@@ -5,6 +5,7 @@
 mod check;
 mod cluster;
 mod connections;
+mod leases;
 mod process;
 mod security;
 mod storage;
@@ -21,6 +22,7 @@ pub(crate) fn all() -> Vec<(ComponentId, Box<dyn Check>)> {
         (ComponentId::Process, Box::<process::Process>::default()),
         (ComponentId::Identity, Box::new(cluster::check_identity)),
         (ComponentId::Connections, Box::<connections::Connections>::default()),
+        (ComponentId::Leases, Box::new(leases::check)),
         (ComponentId::Security, Box::<security::Security>::default()),
         (ComponentId::Clock, Box::<process::WallClock>::default()),
         (ComponentId::Source, Box::new(cluster::check_following)),

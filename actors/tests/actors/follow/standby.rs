@@ -73,7 +73,7 @@ impl Standby {
         let leases = self.node.fake.store.leases();
         leases
             .after(None)
-            .filter(|lease| !lease.is_ending)
+            .filter(|lease| !lease.is_ending())
             .map(|lease| (lease.terms.id, lease.terms.ttl))
             .collect()
     }

@@ -1,7 +1,7 @@
 //! Reads and writes the leases and the names of their keys, see [`key_layout`].
 
-use rocksdb::{WriteBatch, DB};
-use vaultdb_kv::{Key, KeyBounds, LeaseId};
+use rocksdb::{ReadOptions, WriteBatch, DB};
+use vaultdb_kv::{Key, KeyBounds, Lease, LeaseId};
 
 use super::{metadata, scan};
 use crate::engine::key_layout;
@@ -32,14 +32,53 @@ pub(super) fn put(batch: &mut WriteBatch, changes: &LeaseChanges) {
 pub(crate) fn load(db: &DB) -> Result<Leases, StorageError> {
     let mut leases = Leases::default();
     metadata::for_each_under(db, key_layout::LEASE, |id_and_key, stored| {
-        match id_and_key.split_first_chunk().map(|(id, key)| (LeaseId::new(i64::from_be_bytes(*id)), key)) {
-            Some((Some(_), [])) => leases.insert(key_layout::decode("a lease", stored)?),
-            Some((Some(id), key)) => leases.count_key(id, key),
-            _ => return Err(StorageError::corrupt("a lease", "it has no id")),
+        match split(id_and_key)? {
+            (_, []) => leases.insert(key_layout::decode("a lease", stored)?),
+            (id, key) => leases.count_key(id, key),
         }
         Ok(())
     })?;
     Ok(leases)
+}
+
+/// Returns the next leases in the order of their engine keys, without those that are ending.
+pub(super) fn page(
+    db: &DB,
+    mut options: ReadOptions,
+    after: Option<LeaseId>,
+    leases_max: usize,
+) -> Result<Vec<Lease>, StorageError> {
+    options.set_iterate_upper_bound(end_of(key_layout::LEASE));
+    let mut cursor = db.raw_iterator_opt(options);
+    cursor.seek(after.map_or_else(|| key_layout::LEASE.to_vec(), |id| end_of(&engine_key(id, &[]))));
+    let mut leases = Vec::new();
+    while let Some((key, stored)) = cursor.item().filter(|_| leases.len() < leases_max) {
+        let (id, attached) = split(&key[key_layout::LEASE.len()..])?;
+        if attached.is_empty() {
+            let lease: Lease = key_layout::decode("a lease", stored)?;
+            if !lease.is_ending() {
+                leases.push(lease);
+            }
+            cursor.next();
+        } else {
+            // A lease may have millions of keys.
+            cursor.seek(end_of(&engine_key(id, &[])));
+        }
+    }
+    cursor.status()?;
+    Ok(leases)
+}
+
+/// Returns the id of a lease, and the name of its key. The name is empty in the entry of the lease itself.
+fn split(id_and_key: &[u8]) -> Result<(LeaseId, &[u8]), StorageError> {
+    let parts = id_and_key.split_first_chunk();
+    let parts = parts.and_then(|(id, key)| Some((LeaseId::new(i64::from_be_bytes(*id))?, key)));
+    parts.ok_or_else(|| StorageError::corrupt("a lease", "it has no id"))
+}
+
+/// Returns the lowest engine key above all that have this prefix.
+fn end_of(prefix: &[u8]) -> Vec<u8> {
+    KeyBounds::prefix(prefix).upper.expect("the prefix begins with a zero")
 }
 
 pub(crate) fn keys(db: &DB, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure> {
@@ -49,8 +88,7 @@ pub(crate) fn keys(db: &DB, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<
     }
     let (prefix, mut keys) = (engine_key(range.id, &[]), Vec::new());
     let lower = [&prefix[..], range.after.map_or(&[][..], Key::as_bytes), &[0]].concat();
-    let upper = KeyBounds::prefix(&prefix).upper.expect("the prefix begins with a zero");
-    scan::scan(db, options, (lower, upper), false, |stored, _| {
+    scan::scan(db, options, (lower, end_of(&prefix)), false, |stored, _| {
         keys.push(key_layout::copy_key(&stored[prefix.len()..])?);
         Ok(keys.len() < range.keys_max)
     })?;

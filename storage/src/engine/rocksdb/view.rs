@@ -1,9 +1,9 @@
 //! The database as of one moment.
 
 use rocksdb::{Snapshot, DB};
-use vaultdb_kv::{KeyBounds, Revision, Value};
+use vaultdb_kv::{KeyBounds, Lease, LeaseId, Revision, Value};
 
-use super::scan;
+use super::{leases, scan};
 use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::engine::summaries::Edge;
@@ -36,6 +36,17 @@ impl<'e> RocksView<'e> {
     pub(crate) fn value(&self, position: Position) -> Result<Option<Value>, ReadFailure> {
         let found = self.snapshot.get_pinned(key_layout::value_key(position))?;
         Ok(found.map(|value| Value::copy_from_slice(&value)))
+    }
+
+    /// See [`View::leases`](crate::View::leases).
+    pub(crate) fn leases(
+        &self,
+        after: Option<LeaseId>,
+        leases_max: usize,
+    ) -> Result<Vec<Lease>, StorageError> {
+        let mut options = scan::long(true);
+        options.set_snapshot(&self.snapshot);
+        leases::page(self.db, options, after, leases_max)
     }
 
     /// The summaries of the edge must be those of this view. A folder often fills its last range, so the few other keys are counted

@@ -116,7 +116,14 @@ impl HistoryModel {
         let after = value.map(|value| Versioned { value, revision, created, version, lease });
         draft.state.extend(after.clone().map(|after| (key.clone(), after)));
         if before != after {
-            draft.events.push(KeyEvent { key: key.clone(), revision, time_ms: self.time_ms, before, after });
+            draft.events.push(KeyEvent {
+                key: key.clone(),
+                revision,
+                time_ms: self.time_ms,
+                before,
+                after,
+                new_lease: None,
+            });
         }
     }
 

@@ -16,8 +16,8 @@ use vaultdb_actors::{
 };
 use vaultdb_consensus::{Consensus, SplitBrainStatus};
 use vaultdb_kv::{
-    version, AdminError, Applied, ApplyResult, Consistency, Freshness, Key, LeaseId, LeaseTime, MemberRole,
-    NodeId, Page, PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
+    version, AdminError, Applied, ApplyResult, Consistency, Freshness, Key, Lease, LeaseId, LeaseTime,
+    MemberRole, NodeId, Page, PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
 };
 use vaultdb_storage::StateMachine;
 
@@ -314,5 +314,9 @@ impl View for FakeView {
         }
         self.node.check_store()?;
         Ok(self.view.page(request)?)
+    }
+
+    fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadError> {
+        Ok(self.view.leases(after, leases_max)?)
     }
 }

@@ -65,10 +65,13 @@ pub async fn grant(session: &Session, random: &mut Random) -> Option<LeaseTerms>
     Some(terms)
 }
 
-/// The lease lives for its TTL after a request that was sent at this time, less what the leader's clock may run fast.
 pub fn promise(session: &Session, terms: &LeaseTerms, sent_ns: u64) {
-    let ttl_ns = terms.ttl.seconds() * 1_000 * (1_000_000 - session.scenario.drift_ppm);
-    check(session.ledger().lease_rules.promised(terms.id, sent_ns + ttl_ns));
+    check(session.ledger().lease_rules.promised(terms.id, promised_until(session, terms, sent_ns)));
+}
+
+/// The lease lives for its TTL after a request that was sent at this time, less what the leader's clock may run fast.
+pub fn promised_until(session: &Session, terms: &LeaseTerms, sent_ns: u64) -> u64 {
+    sent_ns + terms.ttl.seconds() * 1_000 * (1_000_000 - session.scenario.drift_ppm)
 }
 
 async fn attach(session: &Session, node: usize, key: Key, id: LeaseId) {
@@ -126,7 +129,7 @@ pub async fn renew_during<T>(
     done
 }
 
-async fn keep_alive(session: &Session, node: usize, terms: &LeaseTerms) -> bool {
+pub async fn keep_alive(session: &Session, node: usize, terms: &LeaseTerms) -> bool {
     let (id, sent_ns) = (terms.id, machine::now_ns());
     let work = async move |worker, deadline| leases::keep_alive(&worker, id, deadline).await;
     match session.call(node, work).await {

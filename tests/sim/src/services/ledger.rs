@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use vaultdb_kv::{HistorySpan, Interest, Key, KeyEvent, KeySet, LeaseId, Revision, Versioned};
-use vaultdb_storage::{StateMachine, StoreOptions};
+use vaultdb_kv::{Command, HistorySpan, Interest, Key, KeyEvent, KeySet, LeaseId, Revision, Versioned};
+use vaultdb_storage::{Op, StateMachine, StoreOptions};
 
 use super::lease_rules::LeaseRules;
 use crate::commits::Commit;
@@ -46,6 +46,9 @@ impl Ledger {
 
     pub fn apply(&mut self, Commit { id, op, appended_ns, committed_ns }: Commit) -> Result<(), String> {
         let mut next = self.revision() + 1;
+        let ends_leases =
+            |command: &Command| matches!(command, Command::UpdateLeases { .. } | Command::RevokeLease { .. });
+        let is_about_keys = !matches!(&op, Op::Command(command) if ends_leases(command.bare()));
         self.store.apply(&[(id, op)]).map_err(|e| format!("entry {id:?} cannot be applied: {e}"))?;
         while next <= self.revision() {
             let read =
@@ -56,6 +59,9 @@ impl Ledger {
         }
         let leases: BTreeSet<_> = self.store.leases().after(None).map(|lease| lease.terms.id).collect();
         for ended in &std::mem::replace(&mut self.leases, leases) - &self.leases {
+            if is_about_keys {
+                self.lease_rules.abandoned(ended)?;
+            }
             self.lease_rules.ended(ended, committed_ns)?;
             let mut current =
                 self.versions.iter().filter_map(|(key, all)| Some((key, all.values().last()?.as_ref()?)));
@@ -63,7 +69,12 @@ impl Ledger {
                 return Err(format!("a key outlives its lease: {key:?} of {ended}"));
             }
         }
-        Ok(())
+        let is_left_behind =
+            |id: &&LeaseId| self.lease_rules.needs_a_key(**id) && self.store.leases().key_count(**id) == 0;
+        match self.leases.iter().find(is_left_behind) {
+            Some(id) => Err(format!("the lease of a write outlives its keys: {id}")),
+            None => Ok(()),
+        }
     }
 
     fn add(&mut self, event: KeyEvent, appended_ns: u64) -> Result<(), String> {

@@ -4,6 +4,7 @@
 //! 2. Each kind of client has a file, and checks its answers against the ledger.
 
 mod compactions;
+mod expiring_keys;
 mod lease_rules;
 mod leases;
 mod ledger;
@@ -59,6 +60,7 @@ impl Services {
                         Service::Transactions => transactions.send(&mut random).await,
                         Service::Watches => watches::follow(&session, &mut random).await,
                         Service::Leases => leases::hold(&session, number, &mut random).await,
+                        Service::ExpiringKeys => expiring_keys::visit(&session, &mut random).await,
                         Service::Locks => locks.contend(&mut random).await,
                         Service::Compactions => compactions::compact(&session, &mut random).await,
                         Service::Times => times::look_up(&session, false, &mut random).await,
