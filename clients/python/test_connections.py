@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import vaultdb
-from test_vaultdb import CA_FILE, NODE, client
+from test_vaultdb import NODE, client
 from vaultdb._connection import Connection
 from vaultdb._pool import WRITE_IDLE_SECONDS_MAX
 from vaultdb._runtime import run_blocking
@@ -55,7 +55,6 @@ class Kept(unittest.TestCase):
             read_often(db, "parent")
         self.assertEqual((child.exitcode, sockets), (0, []))
 
-    @unittest.skipIf(CA_FILE, "the settings of TLS cannot be pickled")
     def test_a_client_with_connections_can_be_pickled(self):
         db = client(NODE)
         db.put("pickled", "1")

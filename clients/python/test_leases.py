@@ -1,11 +1,15 @@
 """Leases and locks in `with` blocks. Needs the variables of test_vaultdb.py."""
 
+import asyncio
 import pickle
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from unittest import mock
 
 import vaultdb
+from test_async import async_client
+from test_long_running import administer
 from test_vaultdb import NODE, client
 from vaultdb._connection import Connection
 
@@ -62,6 +66,24 @@ class Blocks(unittest.TestCase):
             self.assertEqual((db.lock_holder("failing"), pickle.loads(pickle.dumps(lock))), ("me", (lock.lease, lock.fence)))
             raise KeyError
         self.assertIsNone(db.lock_holder("failing"))
+
+    def test_every_duration_may_be_a_timedelta(self) -> None:
+        db, ttl = client(NODE, timeout=timedelta(seconds=30)), timedelta(days=1, milliseconds=500)
+        db.put("timedelta/a", "", ttl=ttl)
+        db.incr("timedelta/b", ttl=ttl)
+        leases = [db.grant_lease(ttl), *(administer("GET", f"/v1/kv?prefix=timedelta/{name}")["items"][0]["lease"] for name in "ab")]
+        self.assertEqual({administer("GET", f"/v1/leases/{lease}")["ttl_ms"] for lease in leases}, {86_401_000})
+        with db.lock("timedelta lock", ttl, wait=timedelta(0)), db.lease(ttl):
+            self.assertRaises(vaultdb.NotApplied, db.lock, "timedelta lock", wait=timedelta(milliseconds=10))
+        self.assertEqual(len(list(db.log("timedelta/", since=timedelta(hours=1)))), 2)
+        self.assertEqual(db.undo("timedelta/none", timedelta(0)).restored, 0)
+        self.assertRaises(vaultdb.NotApplied, db.put, "timedelta/c", "", ttl=-ttl)
+
+        async def hold() -> None:
+            async with async_client(NODE).lock("timedelta lock", ttl, wait=ttl), async_client(NODE).lease(ttl):
+                pass
+
+        asyncio.run(hold())
 
     def test_a_lock_waits_for_longer_than_a_request(self):
         db = client(NODE)

@@ -1,5 +1,6 @@
 """Watches, tokens and certificate files. Needs the same node as test_vaultdb."""
 
+import asyncio
 import contextlib
 import itertools
 import os
@@ -11,8 +12,10 @@ import traceback
 import unittest
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import vaultdb
+from test_async import async_client
 from test_vaultdb import CA_FILE, NOBODY, NODE, client
 
 
@@ -35,6 +38,23 @@ def failing_node(last_bytes: bytes) -> Iterator[str]:
         served = pool.submit(serve)
         yield f"127.0.0.1:{listener.getsockname()[1]}"
         served.result()
+
+
+@contextlib.contextmanager
+def hanging_lookups() -> Iterator[threading.Event]:
+    """No new connection gets past the name of its node. The event is set once one has tried."""
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def hang(*_: object, **__: object) -> None:
+        has_begun.set()
+        may_end.wait(120)
+        raise socket.gaierror
+
+    try:
+        with mock.patch("socket.getaddrinfo", hang):
+            yield has_begun
+    finally:
+        may_end.set()
 
 
 class AnyNode(unittest.TestCase):
@@ -64,6 +84,26 @@ class AnyNode(unittest.TestCase):
             self.assertTrue(is_reading.wait(30))
             watch.close()
             self.assertEqual(len(read.result(30)), 1)
+
+    def test_a_watch_is_closed_during_an_outage(self) -> None:
+        watch = client(NODE).watch("outage/")
+        watch._changes.disconnect()
+        with ThreadPoolExecutor() as pool, hanging_lookups() as has_begun:
+            read = pool.submit(list, watch)
+            self.assertTrue(has_begun.wait(30))
+            watch.close()
+            self.assertEqual(read.result(30), [])
+
+    def test_a_watch_of_asyncio_is_closed_during_an_outage(self) -> None:
+        async def close() -> None:
+            watch = await async_client(NODE).watch("outage/")
+            watch._changes.disconnect()
+            with hanging_lookups() as has_begun:
+                read = asyncio.ensure_future(anext(watch, "closed"))
+                self.assertTrue(await asyncio.to_thread(has_begun.wait, 30))
+                self.assertEqual(await asyncio.wait_for(asyncio.gather(read, watch.close()), 30), ["closed", None])
+
+        asyncio.run(close())
 
     def test_a_watch_that_would_miss_changes_is_refused(self) -> None:
         with self.assertRaises(vaultdb.NotApplied) as refused:

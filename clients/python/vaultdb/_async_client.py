@@ -2,14 +2,17 @@
 
 import asyncio
 import functools
+import math
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from typing import Any, ParamSpec, TypeVar
 
 from ._calls import Calls
+from ._encoding import Duration, to_seconds
 from ._leases import TTL_SECONDS_DEFAULT, Renewed
 from ._locks import wait_unless_cancelled
 from ._runtime import Asyncio, cancel
+from ._tenure import AsyncLost
 from ._types import Event, Lock
 from ._watch import Changes
 
@@ -55,7 +58,7 @@ def _opening(call: Callable[P, Coroutine[Any, Any, Opened]]) -> Callable[P, Open
 
 class _Block(Renewed[asyncio.Event]):
     async def __aenter__(self: Block) -> Block:
-        await self._begin()
+        await self._begin(asyncio.get_running_loop())
         return self
 
     async def __aexit__(self, failure: object, *_: object) -> None:
@@ -122,18 +125,21 @@ class AsyncClient(Calls):
         return AsyncWatch(await Changes.open(self._nodes, prefix, key, since))
 
     @_opening
-    async def lease(self, ttl: int = TTL_SECONDS_DEFAULT) -> AsyncLease:
+    async def lease(self, ttl: Duration = TTL_SECONDS_DEFAULT) -> AsyncLease:
         """Grants a lease for an `async with` block, which renews it and then revokes it."""
         lease = AsyncLease(await self.grant_lease(ttl))
-        lease._bind(self._nodes, asyncio.Event, str(lease), ttl)
+        lease._bind(self._nodes, AsyncLost, str(lease), to_seconds(ttl))
         return lease
 
     @_opening
-    async def lock(self, name: str | bytes, ttl: int | None = None, *, holder: str = "", wait: float | None = None) -> AsyncHeldLock:
+    async def lock(
+        self, name: str | bytes, ttl: Duration | None = None, *, holder: str = "", wait: Duration | None = None
+    ) -> AsyncHeldLock:
         """Waits for a lock, also through an outage. After `wait` seconds it raises `NotApplied` with the code "locked"."""
-        seconds = TTL_SECONDS_DEFAULT if ttl is None else ttl
-        lock = AsyncHeldLock(*await wait_unless_cancelled(self._nodes, name, seconds, holder, wait))
-        lock._bind(self._nodes, asyncio.Event, lock.lease, seconds, name)
+        seconds = TTL_SECONDS_DEFAULT if ttl is None else to_seconds(ttl)
+        wait_seconds = math.inf if wait is None else to_seconds(wait)
+        lock = AsyncHeldLock(*await wait_unless_cancelled(self._nodes, name, seconds, holder, wait_seconds))
+        lock._bind(self._nodes, AsyncLost, lock.lease, seconds, name)
         return lock
 
     async def close(self) -> None:

@@ -1,5 +1,7 @@
 """Runs the changes that may take several writes: copy, move and undo. Each response names the next request."""
 
+from datetime import timedelta
+
 from ._encoding import with_query
 from ._nodes import Nodes
 from ._transport import Request
@@ -25,7 +27,7 @@ async def copy(nodes: Nodes, path: str) -> int:
     return keys
 
 
-async def undo(nodes: Nodes, prefix: str | bytes, to: int | str) -> Undone:
+async def undo(nodes: Nodes, prefix: str | bytes, to: int | str | timedelta) -> Undone:
     # A diff turns the time into revisions. Only with those does a repeated request leave newer writes alone.
     query = with_query("/v1/diff", prefix=prefix, limit=1, consistency="linearizable", **{"from": to})
     span = (await nodes.request(Request("GET", query))).json()

@@ -2,16 +2,33 @@
 
 import json
 import os
+import ssl
 from collections.abc import Callable, Sequence
+from datetime import timedelta
 from typing import Any, ClassVar
 from urllib.parse import quote
 
 from . import _bulk, _leases
-from ._encoding import as_json, field, key_path, revision_of_etag, to_bytes, to_change, to_item, to_version, with_query, write_headers
+from ._encoding import (
+    Duration,
+    as_json,
+    duration_text,
+    field,
+    key_path,
+    revision_of_etag,
+    to_bytes,
+    to_change,
+    to_item,
+    to_seconds,
+    to_version,
+    with_query,
+    write_headers,
+)
 from ._login import Login
 from ._nodes import Nodes
 from ._pages import Chain, Listing, Pages
 from ._runtime import Runtime
+from ._tls import choose_tls
 from ._transport import Request
 from ._types import Change, Item, Undone, Version
 
@@ -28,20 +45,24 @@ class BaseClient:
         user: str | None = None,
         password: str | None = None,
         ca_file: str | None = None,
-        timeout: float = 10,
+        ssl_context: ssl.SSLContext | None = None,
+        timeout: Duration = 10,
     ) -> None:
-        """`endpoints`: "host:port", ":port" or URLs of nodes. `ca_file` turns TLS on. No attempt begins after `timeout` seconds.
+        """`endpoints`: "host:port", ":port" or URLs of nodes. No attempt begins after `timeout` seconds.
 
+        Either `ca_file` or `ssl_context` turns TLS on.
         When the cluster refuses its token, the client reads `token_file` again, or signs `user` in again.
         Without endpoints, the defaults come from VAULTDB_ENDPOINTS, VAULTDB_TOKEN, VAULTDB_TOKEN_FILE and VAULTDB_TLS_CA.
         """
         if endpoints is None:
             endpoints = os.environ.get("VAULTDB_ENDPOINTS") or ":11000"
-            ca_file = ca_file or os.environ.get("VAULTDB_TLS_CA", "").strip()
+            if not (ca_file or ssl_context):
+                ca_file = os.environ.get("VAULTDB_TLS_CA", "").strip()
             if not (token or token_file or user):
                 token = os.environ.get("VAULTDB_TOKEN")
-                token_file = None if token or not ca_file else os.environ.get("VAULTDB_TOKEN_FILE", "").strip()
-        self._nodes = Nodes(type(self)._new_runtime(), endpoints, Login(token, token_file, user, password), ca_file, timeout)
+                token_file = None if token or not (ca_file or ssl_context) else os.environ.get("VAULTDB_TOKEN_FILE", "").strip()
+        login = Login(token, token_file, user, password)
+        self._nodes = Nodes(type(self)._new_runtime(), endpoints, login, choose_tls(ca_file, ssl_context), to_seconds(timeout))
 
 
 class Calls(BaseClient):
@@ -62,11 +83,11 @@ class Calls(BaseClient):
         *,
         if_revision: int | None = None,
         if_absent: bool = False,
-        ttl: int | None = None,
+        ttl: Duration | None = None,
         lease: str | None = None,
     ) -> int:
         """Returns the key's new revision. The key is deleted after `ttl` seconds, or when `lease` ends."""
-        path = with_query(key_path(key), ttl=None if ttl is None else f"{ttl}s", lease=lease)
+        path = with_query(key_path(key), ttl=None if ttl is None else duration_text(ttl), lease=lease)
         answer = await self._nodes.request(Request("PUT", path, write_headers(if_revision, if_absent), to_bytes(value)))
         return int(answer.json()["revision"])
 
@@ -85,9 +106,9 @@ class Calls(BaseClient):
         answer = await self._nodes.request(Request("POST", "/v1/txn", write_headers(), json.dumps(as_json(transaction)).encode()))
         return dict(answer.json())
 
-    async def incr(self, key: str | bytes, by: int = 1, *, ttl: int | None = None) -> int:
+    async def incr(self, key: str | bytes, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Adds to a counter in one write, and returns its new value. A missing key counts as 0, and is deleted after `ttl` seconds."""
-        path = with_query("/v1/incr/" + quote(key, safe=""), by=by, ttl=None if ttl is None else f"{ttl}s")
+        path = with_query("/v1/incr/" + quote(key, safe=""), by=by, ttl=None if ttl is None else duration_text(ttl))
         answer = await self._nodes.request(Request("POST", path, write_headers()))
         return int(answer.json()["value"])
 
@@ -113,11 +134,11 @@ class Calls(BaseClient):
         """The versions of a key that the history still has, newest first."""
         return Pages(Chain(self._nodes, with_query("/v1/history", key=key), "versions").next_page, to_version)
 
-    def log(self, prefix: str | bytes = "", *, by: str | None = None, since: int | str | None = None) -> Pages[Change]:
+    def log(self, prefix: str | bytes = "", *, by: str | None = None, since: int | str | timedelta | None = None) -> Pages[Change]:
         """The revisions that changed these keys, newest first. `since` is a revision, a time, or an age such as "10m"."""
         return Pages(Chain(self._nodes, with_query("/v1/log", prefix=prefix, by=by, since=since), "entries").next_page, to_change)
 
-    async def undo(self, prefix: str | bytes, to: int | str) -> Undone:
+    async def undo(self, prefix: str | bytes, to: int | str | timedelta) -> Undone:
         """Takes the keys that begin with `prefix` back to a revision, a time, or an age such as "10m". Many keys take several writes."""
         return await _bulk.undo(self._nodes, to_bytes(prefix), to)
 
@@ -131,9 +152,10 @@ class Calls(BaseClient):
         path = with_query("/v1/move", **{"prefix" if prefix else "key": source}, to=target, overwrite=overwrite)
         return await _bulk.copy(self._nodes, path)
 
-    async def grant_lease(self, ttl: int) -> str:
+    async def grant_lease(self, ttl: Duration) -> str:
         """Returns the id of a lease that ends after `ttl` seconds without a `keep_alive`."""
-        answer = await self._nodes.request(Request("POST", "/v1/leases", write_headers(), json.dumps({"ttl": f"{ttl}s"}).encode()))
+        body = json.dumps({"ttl": duration_text(ttl)}).encode()
+        answer = await self._nodes.request(Request("POST", "/v1/leases", write_headers(), body))
         return str(answer.json()["lease"])
 
     async def keep_alive(self, lease: str) -> bool:

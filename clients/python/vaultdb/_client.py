@@ -2,16 +2,21 @@
 
 import contextlib
 import functools
+import inspect
+import math
+import os
 import threading
 import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from ._calls import BaseClient, Calls
+from ._encoding import Duration, to_seconds
 from ._leases import TTL_SECONDS_DEFAULT, Renewed
 from ._locks import try_lock, wait_for_lock
 from ._pages import Pages
 from ._runtime import Blocking, run_blocking
+from ._tenure import Lost
 from ._types import Event, Lock
 from ._watch import Changes
 
@@ -37,7 +42,10 @@ def _iterating(call: Callable[Concatenate[Any, P], Pages[T]]) -> Callable[Concat
 
 
 def _as_method_of_client(method: Callable[P, T]) -> Callable[P, T]:
-    """pickle finds a function by these names."""
+    # `mock` follows `__wrapped__`, and would take the method for a coroutine. Only the signature is needed from there.
+    vars(method)["__signature__"] = inspect.signature(method)
+    del vars(method)["__wrapped__"]
+    # pickle finds a function by these names.
     method.__module__ = __name__
     method.__qualname__ = f"Client.{method.__name__}"
     return method
@@ -65,16 +73,18 @@ class Lease(_Block, str):
 class HeldLock(_Block, Lock):
     """A lock. Only a `with` block renews and releases it."""
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return Lock, tuple(self)
-
 
 class Watch(Iterator[Event]):
     """Yields every change once and in order. If its node fails, it continues on another one."""
 
     def __init__(self, changes: Changes) -> None:
         self._changes = changes
-        self._reading = threading.Lock()
+        self._mutex_of_process: dict[int, threading.Lock] = {}
+
+    @property
+    def _reading(self) -> threading.Lock:
+        """A forked process needs its own mutex, because a thread of its parent may have held the old one."""
+        return self._mutex_of_process.setdefault(os.getpid(), threading.Lock())
 
     @property
     def revision(self) -> int:
@@ -91,7 +101,7 @@ class Watch(Iterator[Event]):
             return self._changes.events.popleft()
 
     def close(self) -> None:
-        """Ends the iteration, also in another thread."""
+        """Ends the iteration at once, also in another thread."""
         self._changes.interrupt()
         if self._reading.acquire(blocking=False):
             self._changes.disconnect()
@@ -132,34 +142,34 @@ class Client(BaseClient):
         """The changes of the keys that begin with `prefix`, or of one `key`, after revision `since` or else after this call."""
         return Watch(run_blocking(Changes.open(self._nodes, prefix, key, since)))
 
-    def lease(self, ttl: int = TTL_SECONDS_DEFAULT) -> Lease:
+    def lease(self, ttl: Duration = TTL_SECONDS_DEFAULT) -> Lease:
         """Grants a lease for a `with` block, which renews it and then revokes it."""
         lease = Lease(self.grant_lease(ttl))
-        lease._bind(self._nodes, threading.Event, str(lease), ttl)
+        lease._bind(self._nodes, Lost, str(lease), to_seconds(ttl))
         return lease
 
     @overload
     def lock(self, name: str | bytes, ttl: None = None, *, holder: str = "") -> HeldLock: ...
     @overload
-    def lock(self, name: str | bytes, ttl: int | None = None, *, holder: str = "", wait: float) -> HeldLock: ...
+    def lock(self, name: str | bytes, ttl: Duration | None = None, *, holder: str = "", wait: Duration) -> HeldLock: ...
     @overload
-    def lock(self, name: str | bytes, ttl: int, *, holder: str = "") -> HeldLock | None: ...
+    def lock(self, name: str | bytes, ttl: Duration, *, holder: str = "") -> HeldLock | None: ...
 
-    def lock(self, name: str | bytes, ttl: int | None = None, *, holder: str = "", wait: float | None = None) -> HeldLock | None:
+    def lock(self, name: str | bytes, ttl: Duration | None = None, *, holder: str = "", wait: Duration | None = None) -> HeldLock | None:
         """Waits for a lock, also through an outage. After `wait` seconds it raises `NotApplied` with the code "locked".
 
         With a `ttl` but no `wait`, it returns None if the lock is still taken after a third of `timeout`.
         """
-        seconds = TTL_SECONDS_DEFAULT if ttl is None else ttl
+        seconds = TTL_SECONDS_DEFAULT if ttl is None else to_seconds(ttl)
         if ttl is not None and wait is None:
             acquired = run_blocking(try_lock(self._nodes, name, seconds, holder))
         else:
-            acquired = run_blocking(wait_for_lock(self._nodes, name, seconds, holder, wait))
+            acquired = run_blocking(wait_for_lock(self._nodes, name, seconds, holder, math.inf if wait is None else to_seconds(wait)))
         if acquired is None:
             warnings.warn("the lock is taken, so lock() returns None: give `wait` to get an error", DeprecationWarning, stacklevel=2)
             return None
         lock = HeldLock(*acquired)
-        lock._bind(self._nodes, threading.Event, lock.lease, seconds, name)
+        lock._bind(self._nodes, Lost, lock.lease, seconds, name)
         return lock
 
     def close(self) -> None:

@@ -1,17 +1,22 @@
 """One HTTP/1.1 connection, with or without TLS. `http.client` can only block, so it could not serve both clients.
 
 Every failure is an `OSError`, after which the connection must be closed.
+
+Invariant: only the process that opened a connection uses it.
 """
 
 import contextlib
+import os
 import re
 import socket
 import ssl
+import threading
 import weakref
 from collections.abc import Callable
 from typing import TypeVar
 
 from ._runtime import Runtime
+from ._tls import Tls
 
 T = TypeVar("T")
 
@@ -25,7 +30,8 @@ class Connection:
         # Each wait for the network takes at most this long.
         self.seconds = seconds
         self._runtime = runtime
-        self._link = link
+        self._process = os.getpid()
+        self._use(link)
         self._tls: ssl.SSLObject | None = None
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._buffer = b""
@@ -33,23 +39,42 @@ class Connection:
         self._remaining: int | None = 0
         self._has_more_chunks = False
         self._stays_open = False
+        _CONNECTIONS.add(self)
+
+    def _use(self, link: socket.socket) -> None:
+        self._link = link
+        self._scheduler = _scheduler()
         # A program need not close its client. At the exit, the socket stays open for handlers that still send a request.
-        weakref.finalize(self, link.close).atexit = False  # type: ignore[misc]  # The stubs lack this property.
+        self._closer = weakref.finalize(self, link.close)
+        self._closer.atexit = False  # type: ignore[misc]  # The stubs lack this property.
 
     @classmethod
-    async def open(cls, runtime: Runtime, endpoint: str, tls: ssl.SSLContext | None, seconds: float) -> "Connection":
+    async def open(cls, runtime: Runtime, endpoint: str, tls: Tls | None, seconds: float) -> "Connection":
         host, _, port = endpoint.rpartition(":")
         host = host.strip("[]")
         connection = cls(runtime, await runtime.connect(host, int(port), seconds), seconds)
         try:
             connection._link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls:
-                connection._tls = tls.wrap_bio(connection._incoming, connection._outgoing, server_hostname=host)
+                connection._tls = tls.context.wrap_bio(connection._incoming, connection._outgoing, server_hostname=host)
                 await connection._run_tls(connection._tls.do_handshake)
         except BaseException:
             connection.close()
             raise
         return connection
+
+    def adopt(self) -> bool:
+        """Prepares a connection that has been idle for its next user. Returns False if it belongs to another process."""
+        # A server that is written in C, such as uWSGI, may fork without running the hook below.
+        if self._process != os.getpid():
+            return False
+        if self._scheduler != _scheduler():
+            # A socket from before gevent's patches blocks all greenlets, and one of gevent works only in the thread that made it.
+            self._closer.detach()
+            link = socket.socket(fileno=self._link.detach())
+            link.setblocking(False)
+            self._use(link)
+        return True
 
     async def request(self, method: str, path: str, headers: dict[str, str], body: bytes) -> tuple[int, dict[str, str]]:
         """Returns the status, and the headers with their names in lower case."""
@@ -92,13 +117,17 @@ class Connection:
 
     def stop_sending(self) -> None:
         """The server sees that the client leaves, and its response can still be read."""
-        with contextlib.suppress(OSError):
-            self._link.shutdown(socket.SHUT_WR)
+        self._shut_down(socket.SHUT_WR)
 
     def interrupt(self) -> None:
         """Ends a read in another thread."""
-        with contextlib.suppress(OSError):
-            self._link.shutdown(socket.SHUT_RDWR)
+        self._shut_down(socket.SHUT_RDWR)
+
+    def _shut_down(self, direction: int) -> None:
+        # Unlike `close`, this would also reach the parent of a forked process.
+        if self._process == os.getpid():
+            with contextlib.suppress(OSError):
+                self._link.shutdown(direction)
 
     def close(self) -> None:
         """Sends nothing, so a forked process can close its copy without harm to its parent."""
@@ -165,6 +194,26 @@ class Connection:
                 self._incoming.write(records)
             else:
                 self._incoming.write_eof()
+
+
+_CONNECTIONS: weakref.WeakSet[Connection] = weakref.WeakSet()
+
+
+def _close_inherited() -> None:
+    """While a child has a copy of a socket, the node would not notice that the parent has left, and could give it a lock."""
+    for connection in _CONNECTIONS:
+        connection.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_inherited)
+
+
+def _scheduler() -> object:
+    """Identifies what waits for a socket that is made now: the system, or the event loop that gevent runs in this thread."""
+    if socket.socket.__module__ == "socket":
+        return None
+    return socket.socket, threading.get_native_id()
 
 
 def _size(text: str | bytes, base: int) -> int:

@@ -3,12 +3,15 @@
 import base64
 import json
 import uuid
+from datetime import timedelta
 from typing import Any
 from urllib.parse import quote, urlencode
 
 from ._types import Change, Item, Version
 
-Parameter = str | bytes | int | None
+Parameter = str | bytes | int | timedelta | None
+# A number counts seconds.
+Duration = float | timedelta
 
 
 def write_headers(if_revision: int | None = None, if_absent: bool = False) -> dict[str, str]:
@@ -25,13 +28,27 @@ def to_bytes(text: str | bytes) -> bytes:
     return text.encode() if isinstance(text, str) else memoryview(text).tobytes()  # None raises TypeError.
 
 
+def to_seconds(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def duration_text(duration: Duration) -> str:
+    return f"{to_seconds(duration)}s"
+
+
 def key_path(key: str | bytes) -> str:
     return "/v1/kv/" + quote(key, safe="")
 
 
 def with_query(path: str, **values: Parameter) -> str:
-    given = {name: json.dumps(value) if isinstance(value, bool) else value for name, value in values.items() if value is not None}
+    given = {name: _as_parameter(value) for name, value in values.items() if value is not None}
     return f"{path}?{urlencode(given, quote_via=quote)}" if given else path
+
+
+def _as_parameter(value: Parameter) -> Parameter:
+    if isinstance(value, timedelta):
+        return duration_text(value)
+    return json.dumps(value) if isinstance(value, bool) else value
 
 
 def as_json(part: Any) -> Any:

@@ -3,10 +3,10 @@
 import asyncio
 import contextlib
 import json
-import math
 import time
 from urllib.parse import quote
 
+from ._encoding import duration_text
 from ._leases import give_back
 from ._nodes import BACKOFF_SECONDS, Nodes
 from ._transport import Answer, Request, Withdrawal, Withdrawn
@@ -18,13 +18,13 @@ _WAITED_OUT = (None, "locked", "no_leader", "outcome_unknown", "overloaded", "ra
 _WITHDRAWAL_SECONDS_MAX = 1
 
 
-async def try_lock(nodes: Nodes, name: str | bytes, ttl: int, holder: str) -> Lock | None:
+async def try_lock(nodes: Nodes, name: str | bytes, ttl: float, holder: str) -> Lock | None:
     """Waits for as long as one attempt of any request may take."""
     answer = await nodes.request_unless("locked", _request(name, ttl, holder))
     return None if answer is None else _to_lock(answer)
 
 
-async def wait_unless_cancelled(nodes: Nodes, name: str | bytes, ttl: int, holder: str, wait: float | None) -> Lock:
+async def wait_unless_cancelled(nodes: Nodes, name: str | bytes, ttl: float, holder: str, wait: float) -> Lock:
     """Like `wait_for_lock`, but gives back a lock that is on its way when the caller's task is cancelled."""
     withdrawal = Withdrawal()
     waiting = asyncio.create_task(wait_for_lock(nodes, name, ttl, holder, wait, withdrawal))
@@ -33,23 +33,22 @@ async def wait_unless_cancelled(nodes: Nodes, name: str | bytes, ttl: int, holde
     except asyncio.CancelledError:
         withdrawal.begin()
         settled = asyncio.Event()
-        nodes.runtime.spawn(_settle(nodes, waiting, settled))
+        nodes.runtime.spawn(_settle(nodes, waiting), settled.set)
         await nodes.runtime.wait(settled, _WITHDRAWAL_SECONDS_MAX)
         raise
     return waiting.result()
 
 
-async def _settle(nodes: Nodes, waiting: "asyncio.Task[Lock]", settled: asyncio.Event) -> None:
+async def _settle(nodes: Nodes, waiting: "asyncio.Task[Lock]") -> None:
     with contextlib.suppress(Error, Withdrawn, asyncio.CancelledError):
         lock = await waiting
         await give_back(nodes.ahead_of_others(), lock.lease)
-    settled.set()
 
 
 async def wait_for_lock(
-    nodes: Nodes, name: str | bytes, ttl: int, holder: str, wait: float | None, withdrawal: Withdrawal | None = None
+    nodes: Nodes, name: str | bytes, ttl: float, holder: str, wait: float, withdrawal: Withdrawal | None = None
 ) -> Lock:
-    request = _request(name, ttl, holder)._replace(until=time.monotonic() + (math.inf if wait is None else wait), withdrawal=withdrawal)
+    request = _request(name, ttl, holder)._replace(until=time.monotonic() + wait, withdrawal=withdrawal)
     needs_token = False
     while True:
         try:
@@ -69,8 +68,9 @@ async def wait_for_lock(
             await nodes.runtime.sleep(BACKOFF_SECONDS)
 
 
-def _request(name: str | bytes, ttl: int, holder: str) -> Request:
-    return Request("POST", "/v1/locks/" + quote(name, safe=""), body=json.dumps({"ttl": f"{ttl}s", "holder": holder}).encode())
+def _request(name: str | bytes, ttl: float, holder: str) -> Request:
+    body = json.dumps({"ttl": duration_text(ttl), "holder": holder}).encode()
+    return Request("POST", "/v1/locks/" + quote(name, safe=""), body=body)
 
 
 def _to_lock(answer: Answer) -> Lock:

@@ -3,16 +3,14 @@
 Invariant: a write that may have taken effect is never reported as `NotApplied`.
 """
 
-import codecs
 import copy
-import os
-import ssl
 import time
 from collections.abc import Sequence
 
 from ._login import Login
 from ._runtime import Runtime
-from ._transport import Answer, KeptConnectionClosed, Request, Transport
+from ._tls import Tls
+from ._transport import Answer, KeptConnectionClosed, Request, Transport, Withdrawn
 from ._types import ConditionFailed, Error, NotApplied, OutcomeUnknown
 
 # A request outlasts two nodes that hang. One attempt may take 60 seconds at most.
@@ -73,20 +71,20 @@ class _Failures:
 
 
 class Nodes:
-    def __init__(self, runtime: Runtime, endpoints: str | Sequence[str], login: Login, ca_file: str | None, timeout: float) -> None:
+    def __init__(self, runtime: Runtime, endpoints: str | Sequence[str], login: Login, tls: Tls | None, timeout: float) -> None:
         given = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
-        self._endpoints = [_address(each.strip(), bool(ca_file)) for each in given]
+        self._endpoints = [_address(each.strip(), tls is not None) for each in given]
         if not self._endpoints or any("/" in each or not each.rpartition(":")[2].isdigit() for each in self._endpoints):
             raise ValueError(f"endpoints must have the form host:port, not {endpoints!r}")
         if not 0 < timeout <= _TIMEOUT_SECONDS_MAX:
             raise ValueError(f"timeout must be more than 0 and at most {_TIMEOUT_SECONDS_MAX} seconds")
-        if login.token and not ca_file:
+        if login.token and not tls:
             raise ValueError("a token is only sent over TLS: give ca_file, the file ca.pem of a node")
         # In etcd's place, a node may have users without TLS.
-        if login.sign_in and not ca_file and not all(each.strip().startswith("http://") for each in given):
+        if login.sign_in and not tls and not all(each.strip().startswith("http://") for each in given):
             raise ValueError("a password is only sent over TLS: give ca_file. For a node without TLS, begin its address with http://")
         self.runtime = runtime
-        self.transport = Transport(runtime, self._endpoints, _trust(ca_file) if ca_file else None)
+        self.transport = Transport(runtime, self._endpoints, tls)
         self._login = login
         self._timeout = timeout
         self._takes_turns = True
@@ -157,6 +155,8 @@ class Nodes:
 
     async def _try_one(self, endpoint: str, request: Request, failures: _Failures) -> Answer | None:
         """None if the endpoint does not answer."""
+        if request.withdrawal and request.withdrawal.has_begun:
+            raise Withdrawn
         # A single endpoint is the choice of the user, whatever cluster it belongs to.
         headers = {"Vault-Cluster": self._cluster} if len(self._endpoints) > 1 else {}
         try:
@@ -218,22 +218,11 @@ class Nodes:
 def _address(endpoint: str, is_tls: bool) -> str:
     scheme, _, address = endpoint.rpartition("://")
     if scheme not in ("", "https" if is_tls else "http"):
-        raise ValueError(f"{endpoint}: https:// needs ca_file, and http:// cannot have one")
+        raise ValueError(f"{endpoint}: https:// needs ca_file or ssl_context, and http:// can have neither")
     address = address.removesuffix("/")
     if scheme and not address.rpartition(":")[2].isdigit():
         return address + (":443" if is_tls else ":80")
     return "localhost" + address if address.startswith(":") else address
-
-
-def _trust(ca_file: str) -> ssl.SSLContext:
-    path = ca_file if os.path.exists(ca_file) else os.path.expanduser(ca_file)
-    with open(path, "rb") as file:
-        data = file.read()
-    if data.startswith(b"-----BEGIN TRUSTED"):  # OpenSSL reads this form only from a file
-        return ssl.create_default_context(cafile=path)
-    text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "ascii", "ignore")
-    # Never empty, which would mean the authorities of the system.
-    return ssl.create_default_context(cadata="\n".join(line.strip() for line in text.splitlines() if line.isascii()) + "\n")
 
 
 def _next_cluster(own: str, answers: Sequence[Answer], endpoints: int) -> str:

@@ -1,12 +1,10 @@
 """Keeps connections between requests.
 
-Invariant: a connection serves one request at a time, and only in the process that opened it.
+Invariant: a connection serves one request at a time.
 """
 
 import contextlib
-import os
 import time
-import weakref
 from collections import deque
 from typing import Any, NamedTuple
 
@@ -22,7 +20,6 @@ WRITE_IDLE_SECONDS_MAX = 1
 
 class _Idle(NamedTuple):
     connection: Connection
-    process: int
     since: float
 
 
@@ -32,7 +29,6 @@ class Pool:
     def __init__(self) -> None:
         # A connection that is pushed out closes itself.
         self._idle: deque[_Idle] = deque(maxlen=_IDLE_CONNECTIONS_MAX)
-        _POOLS.add(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A client that is pickled for another process leaves its connections here."""
@@ -42,16 +38,15 @@ class Pool:
         oldest = time.monotonic() - (WRITE_IDLE_SECONDS_MAX if is_write else _IDLE_SECONDS_MAX)
         with contextlib.suppress(IndexError):
             while True:
-                connection, process, since = self._idle.pop()
-                # A server that is written in C, such as uWSGI, may fork without running the hook below.
-                if process == os.getpid() and since >= oldest and connection.is_silent():
+                connection, since = self._idle.pop()
+                if since >= oldest and connection.adopt() and connection.is_silent():
                     return connection
                 connection.close()
         return None
 
     def give_back(self, connection: Connection) -> None:
         if connection.is_finished():
-            self._idle.append(_Idle(connection, os.getpid(), time.monotonic()))
+            self._idle.append(_Idle(connection, time.monotonic()))
         else:
             connection.close()
 
@@ -59,16 +54,3 @@ class Pool:
         with contextlib.suppress(IndexError):
             while True:
                 self._idle.pop().connection.close()
-
-
-_POOLS: weakref.WeakSet[Pool] = weakref.WeakSet()
-
-
-def _close_inherited() -> None:
-    """While a child has a copy of a socket, the node would not notice that the parent has left, and could give it a lock."""
-    for pool in _POOLS:
-        pool.clear()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_close_inherited)

@@ -10,7 +10,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
 from typing import Any, Protocol, TypeVar, cast
 
 from ._types import NotApplied
@@ -20,6 +20,8 @@ T = TypeVar("T")
 _RECEIVE_BYTES = 64 << 10
 # Each request takes a socket, and a program can start far more tasks than it may open files.
 REQUESTS_AT_ONCE_MAX = 64
+# A thread notices within this time that its work was abandoned.
+_POLL_SECONDS = 0.02
 
 
 class Runtime(Protocol):
@@ -33,13 +35,19 @@ class Runtime(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
+    def new_event(self) -> threading.Event | asyncio.Event: ...
+
     async def wait(self, event: Any, seconds: float) -> bool:
         """Returns whether an event of this runtime was set in time."""
 
     async def take_turn(self, seconds: float) -> Callable[[], None]:
         """Waits until another request may begin. Returns the function that ends the turn."""
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> object: ...
+    def spawn(self, work: Coroutine[Any, Any, None], on_end: Callable[[], None]) -> object:
+        """Runs work in the background. `on_end` follows it, also after a failure or a cancellation."""
+
+    async def run_unless(self, is_abandoned: Callable[[], bool], work: Coroutine[Any, Any, T]) -> T | None:
+        """Returns None as soon as the work is abandoned. Whoever abandons the work of a task must also cancel that task."""
 
     async def finish(self, work: Coroutine[Any, Any, None]) -> None:
         """Waits for work that goes on even if the caller is cancelled."""
@@ -68,6 +76,9 @@ class Blocking:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
+    def new_event(self) -> threading.Event:
+        return threading.Event()
+
     async def wait(self, event: threading.Event, seconds: float) -> bool:
         return event.wait(seconds)
 
@@ -75,8 +86,29 @@ class Blocking:
         """The number of threads already limits the requests."""
         return lambda: None
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        threading.Thread(target=run_blocking, args=(work,), daemon=True).start()
+    def spawn(self, work: Coroutine[Any, Any, None], on_end: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                run_blocking(work)
+            finally:
+                on_end()
+
+        try:
+            threading.Thread(target=run, daemon=True).start()
+        except RuntimeError:
+            # Otherwise Python would also warn of a coroutine that has never run.
+            work.close()
+            raise
+
+    async def run_unless(self, is_abandoned: Callable[[], bool], work: Coroutine[Any, Any, T]) -> T | None:
+        # Nothing can interrupt the lookup of a name, so the work has its own thread.
+        outcome = _in_thread(lambda: run_blocking(work))
+        # An event would not do: a signal handler that sets one can deadlock with the thread that it has interrupted.
+        while not is_abandoned():
+            if outcome.done():
+                return outcome.result()
+            time.sleep(_POLL_SECONDS)
+        return None
 
     async def finish(self, work: Coroutine[Any, Any, None]) -> None:
         await work
@@ -89,6 +121,10 @@ class Asyncio:
         # An event loop keeps only weak references to its tasks.
         self._tasks: set[asyncio.Task[None]] = set()
         self._of_thread = threading.local()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A client that is pickled for another process leaves its tasks here."""
+        return Asyncio, ()
 
     async def connect(self, host: str, port: int, seconds: float) -> socket.socket:
         loop = asyncio.get_running_loop()
@@ -114,6 +150,9 @@ class Asyncio:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
+    def new_event(self) -> asyncio.Event:
+        return asyncio.Event()
+
     async def wait(self, event: asyncio.Event, seconds: float) -> bool:
         with contextlib.suppress(TimeoutError):
             await _within(seconds, event.wait())
@@ -127,14 +166,19 @@ class Asyncio:
         await turns.take(seconds)
         return turns.end
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    def spawn(self, work: Coroutine[Any, Any, None], on_end: Callable[[], None]) -> "asyncio.Task[None]":
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        # A task that is cancelled before its first step runs none of its own code, not even a `finally`.
+        task.add_done_callback(lambda _: on_end())
         return task
 
+    async def run_unless(self, is_abandoned: Callable[[], bool], work: Coroutine[Any, Any, T]) -> T | None:
+        return await work
+
     async def finish(self, work: Coroutine[Any, Any, None]) -> None:
-        await asyncio.shield(self.spawn(work))
+        await asyncio.shield(self.spawn(work, lambda: None))
 
 
 class _Turns:
@@ -158,10 +202,27 @@ class _Turns:
 
 async def _resolve(host: str, port: int) -> list[Any]:
     """The loop's own lookup would wait behind the program's `to_thread` jobs, and a lock would expire meanwhile."""
-    thread = ThreadPoolExecutor(1)
-    lookup = thread.submit(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
-    thread.shutdown(wait=False)
-    return await asyncio.wrap_future(lookup)
+    return await asyncio.wrap_future(_in_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)))
+
+
+def _in_thread(work: Callable[[], T]) -> Future[T]:
+    """An executor would refuse the work once the main thread has ended, and would delay the exit of the program."""
+    outcome: Future[T] = Future()
+    # From here on, a caller who gives up cannot cancel the future, so it always accepts the result.
+    outcome.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            outcome.set_result(work())
+        except BaseException as error:
+            outcome.set_exception(error)
+
+    try:
+        threading.Thread(target=run, daemon=True).start()
+    except RuntimeError:
+        # A process may be out of threads, and early releases of Python 3.12 start none at the exit.
+        run()
+    return outcome
 
 
 async def _within(seconds: float, work: Coroutine[Any, Any, T]) -> T:

@@ -1,7 +1,6 @@
 """Makes one attempt of a request on one node, over a kept connection or a new one."""
 
 import json
-import ssl
 import time
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
@@ -10,6 +9,7 @@ from typing import Any, NamedTuple
 from ._connection import Connection
 from ._pool import Pool
 from ._runtime import Runtime
+from ._tls import Tls
 from ._types import NotApplied, OutcomeUnknown
 
 # How much longer than the node the client waits, so that it gets the node's own error.
@@ -90,7 +90,7 @@ class KeptConnectionClosed(OutcomeUnknown):
 
 
 class Transport:
-    def __init__(self, runtime: Runtime, endpoints: Sequence[str], tls: ssl.SSLContext | None) -> None:
+    def __init__(self, runtime: Runtime, endpoints: Sequence[str], tls: Tls | None) -> None:
         self._runtime = runtime
         self._tls = tls
         self._pools = {endpoint: Pool() for endpoint in endpoints}

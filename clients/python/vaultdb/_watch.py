@@ -8,7 +8,7 @@ from collections import deque
 from ._connection import Connection
 from ._encoding import field, to_bytes, with_query
 from ._nodes import BACKOFF_SECONDS, Nodes
-from ._transport import Answer, Request
+from ._transport import Answer, Request, Withdrawal
 from ._types import Event, NotApplied
 
 # A watch gives up after so many streams in a row that end without progress.
@@ -48,9 +48,12 @@ class Changes:
         """Returns once there are `events`, or the watch is closed."""
         breaks = 0
         while not self.events and not self.is_closed:
-            if self._answer.stream is None:
+            if self._answer.stream is None or not self._answer.stream.adopt():
                 await self._reconnect()
                 continue
+            # An `interrupt` during the adoption may have missed the socket.
+            if self.is_closed:
+                return
             before, began, is_complete = self._received, time.monotonic(), False
             try:
                 with contextlib.suppress(OSError):
@@ -66,7 +69,7 @@ class Changes:
                 raise NotApplied(f"{self._answer.endpoint}: the watch has ended {breaks} times in a row")
 
     def interrupt(self) -> None:
-        """Closes the watch, and makes a `fill` that waits for the stream return."""
+        """Closes the watch, and makes a `fill` in another thread return."""
         self.is_closed = True
         if stream := self._answer.stream:
             stream.interrupt()
@@ -78,12 +81,23 @@ class Changes:
             stream.close()
 
     async def _reconnect(self) -> None:
+        self.disconnect()
+        withdrawal = Withdrawal()
+        try:
+            answer = await self._nodes.runtime.run_unless(lambda: self.is_closed, self._request_stream(withdrawal))
+        finally:
+            # A request that is still running makes no further attempt. A stream that it gets is dropped, and closes itself.
+            withdrawal.begin()
+        if answer:
+            answer.check_continues(self._answer)
+            self._answer = answer
+
+    async def _request_stream(self, withdrawal: Withdrawal) -> Answer:
         await self._nodes.runtime.sleep(BACKOFF_SECONDS)
         # A node waits for a `since` that is ahead of it, but refuses such an id: its cluster has lost that revision.
         headers = {"Last-Event-ID": str(self._received)} if self._received <= self._reached else {}
-        answer = await self._nodes.request(Request("GET", f"{self._path}&since={self._received}", headers, is_stream=True))
-        answer.check_continues(self._answer)
-        self._answer = answer
+        path = f"{self._path}&since={self._received}"
+        return await self._nodes.request(Request("GET", path, headers, is_stream=True, withdrawal=withdrawal))
 
     async def _receive(self, stream: Connection) -> None:
         """Reads up to the end of a revision. An event `error` needs no handling: if its cause is final, the next stream is refused."""
