@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use vaultdb_client::{Compare, Condition, Expiry, Keys, Operation, Options, Txn, WatchOptions};
 
 use crate::support::commands::variables;
-use crate::support::{can_run, Cluster, Plan};
+use crate::support::{can_run, skip, Cluster, Plan};
 
 #[path = "../../../client/examples/counter.rs"]
 #[expect(dead_code, reason = "the example's main")]
@@ -25,24 +25,69 @@ async fn the_example_in_the_readme_counts_each_visit_once() {
     assert_eq!(counts, [1, 2, 3, 4, 5]);
 }
 
-#[test]
-fn python_client_passes_its_tests() {
-    if !can_run(&["python3"]) {
-        return;
-    }
+/// These modules need only the standard library.
+const PYTHON_TESTS: [&str; 9] = [
+    "test_vaultdb",
+    "test_watch",
+    "test_leases",
+    "test_long_running",
+    "test_history",
+    "test_connections",
+    "test_async",
+    "test_processes",
+    "test_tls",
+];
+
+fn run_python_tests(python: &Path, more_modules: &[&str]) {
     for secure in [false, true] {
         let cluster = Cluster::start_plan(&Plan { secure, ..Plan::nodes(1) });
-        let output = Command::new("python3")
-            .args(["-B", "-m", "unittest", "test_vaultdb", "test_watch", "test_leases", "test_long_running"])
-            .args(["test_history", "test_connections", "test_async"])
+        let output = Command::new(python)
+            .args(["-B", "-m", "unittest"])
+            .args(PYTHON_TESTS)
+            .args(more_modules)
             .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python"))
             .env_remove("VAULTDB_TLS_CA")
             .env_remove("VAULTDB_TOKEN")
             .envs(variables(&cluster))
             .output()
-            .expect("python3 is installed");
+            .expect("Python is installed");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
+}
+
+/// `release` is an argument of `scripts/python-release.sh`, which also installs gevent and gunicorn.
+fn run_python_tests_on(release: &str) {
+    if !can_run(&["openssl"]) {
+        return;
+    }
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/python-release.sh");
+    let installed = Command::new(script).arg(release).output().unwrap();
+    let last_line = |bytes| String::from_utf8_lossy(bytes).lines().last().unwrap_or_default().to_owned();
+    if !installed.status.success() {
+        skip(&format!("the client on the {release} Python"), &last_line(&installed.stderr));
+        return;
+    }
+    let python = Path::new(&last_line(&installed.stdout)).join("python3");
+    run_python_tests(&python, &["test_frameworks"]);
+}
+
+#[test]
+fn python_client_passes_its_tests() {
+    if can_run(&["python3", "openssl"]) {
+        run_python_tests(Path::new("python3"), &[]);
+    }
+}
+
+#[test]
+#[ignore = "make release-check: downloads from conda-forge and PyPI"]
+fn python_client_passes_its_tests_on_the_oldest_python() {
+    run_python_tests_on("oldest");
+}
+
+#[test]
+#[ignore = "make release-check: downloads from conda-forge and PyPI"]
+fn python_client_passes_its_tests_on_the_newest_python() {
+    run_python_tests_on("newest");
 }
 
 #[test]
