@@ -48,6 +48,8 @@ pub struct EtcdSetup {
 pub struct TokenRules {
     pub session_ttl: SessionTtl,
     pub jwt: Option<Arc<JwtVerifier>>,
+    /// Why no JWT is accepted although the flag asks for that.
+    pub concern: Option<String>,
     pub refuses_passwords: bool,
 }
 

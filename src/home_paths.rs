@@ -32,7 +32,8 @@ fn resolve_in(working_dir: &Path, config: &mut Config, home: Option<&OsStr>) -> 
         ("tls_client_ca", config.tls_client_ca.as_mut()),
         ("jwt_keys", config.jwt_keys.as_mut()),
     ];
-    for (key, path) in paths.into_iter().filter_map(|(key, path)| Some((key, path?))) {
+    let key_files = config.jwt_other_issuers.iter_mut().map(|issuer| ("jwt_other_issuers", &mut issuer.keys));
+    for (key, path) in paths.into_iter().filter_map(|(key, path)| Some((key, path?))).chain(key_files) {
         let trimmed = path.to_str().map(trim).filter(|text| !text.is_empty()).map_or(&**path, Path::new);
         let is_stream = !["data_dir", "backup_to"].contains(&key) && is_standard_stream(trimmed);
         if !is_stream && !trimmed.starts_with("~") && trimmed == *path {
@@ -95,6 +96,13 @@ mod tests {
             tls_key: Some(path.into()),
             tls_client_ca: Some(path.into()),
             jwt_keys: Some(path.into()),
+            jwt_other_issuers: vec![vaultdb_config::JwtIssuer {
+                label: Some("east".into()),
+                keys: path.into(),
+                names: Vec::new(),
+                audience: String::new(),
+                user_claim: String::new(),
+            }],
             ..Config::default()
         };
         for (given, meant) in

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use vaultdb_actors::{connections_max, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
 use vaultdb_config::{founding_wait, public_address, Config, MemoryShares};
@@ -59,10 +60,19 @@ impl NodeSetup<'_> {
             disk_budget: Arc::new(DiskBudget::new(&config.id, base.faults.clone())),
             cluster_secrets: security.map(|security| security.cluster_secrets.clone()),
             certificates: security.map(|security| security.certificates.clone()),
+            jwt_concerns: self.jwt_concerns(),
             session_ttl: etcd.map_or(base.session_ttl, |etcd| etcd.tokens.session_ttl),
             refuses_passwords: etcd.is_some_and(|etcd| etcd.tokens.refuses_passwords),
             source_connector: Some(Arc::new(EtcdConnector)),
             ..base
+        }
+    }
+
+    fn jwt_concerns(self) -> Option<watch::Receiver<Vec<String>>> {
+        match self.etcd {
+            // As in etcd, the key is read only at the start, so the concern never changes.
+            Some(etcd) => Some(watch::channel(vec![etcd.tokens.concern.clone()?]).1),
+            None => Some(self.security?.jwt.as_ref()?.concerns()),
         }
     }
 

@@ -94,7 +94,8 @@ impl NodeState {
             healthy(ComponentId::Backup),
         ];
         passive.extend(options.space.iter().map(|_| healthy(ComponentId::Disk)));
-        passive.extend(options.cluster_secrets.iter().map(|_| healthy(ComponentId::Security)));
+        let has_security = options.cluster_secrets.is_some() || options.jwt_concerns.is_some();
+        passive.extend(has_security.then(|| healthy(ComponentId::Security)));
         passive.extend(options.source_connector.iter().map(|_| healthy(ComponentId::Source)));
         passive.extend((!options.settings.flags.is_empty()).then(|| healthy(ComponentId::Settings)));
         let faults = FaultBoard::new(options.faults.clone());

@@ -57,6 +57,8 @@ pub struct Options {
     pub cluster_secrets: Option<Arc<ClusterSecrets>>,
     /// As for `cluster_secrets`.
     pub certificates: Option<Certificates>,
+    /// The channel has a sentence for each file whose keys for JWTs cannot be used. `None` if the node watches no such files.
+    pub jwt_concerns: Option<watch::Receiver<Vec<String>>>,
     pub mode: NodeMode,
     /// Counts only in etcd mode.
     pub session_ttl: SessionTtl,
@@ -106,6 +108,7 @@ impl Options {
             data_dir: None,
             cluster_secrets: None,
             certificates: None,
+            jwt_concerns: None,
             mode: config.mode,
             session_ttl: SessionTtl::AfterLastUse(SessionTtl::DEFAULT),
             refuses_passwords: false,

@@ -5,6 +5,7 @@
 
 mod cluster_settings;
 mod error;
+mod jwt_issuers;
 mod layers;
 mod memory;
 mod raw;
@@ -17,10 +18,12 @@ mod validate;
 
 pub use cluster_settings::{cluster_setting, parse_cluster_setting};
 pub use error::{ConfigError, Location};
+pub use jwt_issuers::JwtIssuer;
 pub use layers::{load, FileText, FlagValue, Sources};
 pub use memory::MemoryShares;
 pub use schema::{
-    founding_wait, Autopilot, Config, HealthOptions, HistoryOptions, RaftOptions, ScrubOptions, Timing,
+    founding_wait, jwt_issuers, Autopilot, Config, HealthOptions, HistoryOptions, RaftOptions, ScrubOptions,
+    Timing,
 };
 pub use validate::{public_address, warnings};
 

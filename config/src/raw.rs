@@ -12,6 +12,8 @@ use vaultdb_kv::text::trim;
 use vaultdb_kv::units::{parse_duration, parse_size};
 use vaultdb_kv::{BadInput, ClientCertGrants, Consistency, JoinToken};
 
+use crate::jwt_issuers::{parse_others, JwtIssuer};
+
 /// Longest part of a value that an error quotes.
 const QUOTED_CHARS_MAX: usize = 80;
 
@@ -137,6 +139,24 @@ impl Raw {
         };
         let is_line = !text.is_empty() && !text.contains(char::is_control);
         is_line.then_some(text).ok_or_else(|| self.wrong("one line of text"))
+    }
+
+    /// A list of texts that may contain commas: one on each line, or an array of them in a file.
+    pub(crate) fn lines(&self) -> Result<Vec<String>, String> {
+        let items: Vec<Raw> = match self {
+            Raw::Toml(toml::Value::Array(values)) => values.iter().cloned().map(Raw::from).collect(),
+            Raw::Toml(value) => vec![Raw::Toml(value.clone())],
+            Raw::Text(_) => self.text()?.split('\n').map(|line| Raw::Text(line.into())).collect(),
+        };
+        let lines: Result<_, _> = items.iter().map(Raw::required_line).collect();
+        lines.map_err(|_| self.wrong("one or more lines of text"))
+    }
+
+    pub(crate) fn jwt_issuers(&self) -> Result<Vec<JwtIssuer>, String> {
+        if self.is_off() {
+            return Ok(Vec::new());
+        }
+        parse_others(&self.lines()?)
     }
 
     /// The error does not quote the value, which is a secret.

@@ -42,6 +42,7 @@ peers = []
 #jwt_keys = "/etc/vaultdb/jwks.json"
 #jwt_issuer = "https://kubernetes.default.svc.cluster.local"
 #jwt_audience = "vaultdb"
+#jwt_other_issuers = ["label=east,keys=/etc/vaultdb/east.json,issuer=https://east.example.org,audience=vaultdb"]
 #audit_log = "/var/log/vaultdb/audit.log"
 #zone = "east"
 #backup_to = "s3://bucket/prefix"

@@ -11,6 +11,7 @@ use vaultdb_kv::member::is_loopback;
 use vaultdb_kv::settings::{Setting as ClusterSetting, Settings};
 use vaultdb_kv::{ClientCertGrants, Consistency, JoinToken, Limits, NodeMode};
 
+use crate::jwt_issuers::{JwtIssuer, USER_CLAIM_DEFAULT};
 use crate::raw::Raw;
 
 const KIB: u64 = 1024;
@@ -39,6 +40,18 @@ pub fn founding_wait(config: &Config) -> Duration {
     let default =
         if is_loopback(&config.advertise_raddr) { FOUNDING_WAIT_ON_LOOPBACK_MS } else { FOUNDING_WAIT_MS };
     Duration::from_millis(config.founding_wait_ms.unwrap_or(default))
+}
+
+/// All issuers of JWTs. The main one comes first.
+pub fn jwt_issuers(config: &Config) -> Vec<JwtIssuer> {
+    let main = config.jwt_keys.clone().zip(config.jwt_audience.clone()).map(|(keys, audience)| JwtIssuer {
+        label: None,
+        keys,
+        names: config.jwt_issuer.clone(),
+        audience,
+        user_claim: config.jwt_user_claim.clone(),
+    });
+    main.into_iter().chain(config.jwt_other_issuers.clone()).collect()
 }
 
 /// A row of the table of settings.
@@ -169,11 +182,14 @@ settings! {
         client_cert_grants: ClientCertGrants = ClientCertGrants::User, client_cert_grants();
         /// PEM or JWKS file with the public keys that sign the JWTs of users.
         jwt_keys: Option<PathBuf> = None, file();
-        /// The claims `iss` and `aud` that these tokens need.
-        jwt_issuer: Option<String> = None, line();
+        /// The claim `iss` of these tokens must be one of these names.
+        jwt_issuer: Vec<String> = Vec::new(), lines();
+        /// The claim `aud` that they need.
         jwt_audience: Option<String> = None, line();
         /// The claim that names the user.
-        jwt_user_claim: String = "sub".into(), required_line();
+        jwt_user_claim: String = USER_CLAIM_DEFAULT.into(), required_line();
+        /// Each of these issuers has keys and users of its own.
+        jwt_other_issuers: Vec<JwtIssuer> = Vec::new(), jwt_issuers();
         /// Whether `/metrics` needs no token.
         metrics_public: bool = false, boolean();
         /// Requests per second that a node accepts with one token; 0: any number.

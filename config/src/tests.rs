@@ -92,8 +92,8 @@ fn advertised_addresses_default_to_the_bound_ones() {
 fn every_setting_by_variable() {
     for key in keys() {
         let name = format!("{ENV_PREFIX}{}", key.to_ascii_uppercase());
-        // Only a path may have a space.
-        let result = load(Sources { env: env(&[(&name, "b a\nd")]), ..Sources::default() });
+        // Only a path may have a control character other than the end of a line.
+        let result = load(Sources { env: env(&[(&name, "b a\nd\u{7}")]), ..Sources::default() });
         let paths = [
             "data_dir",
             "audit_log",
@@ -115,6 +115,19 @@ fn every_setting_by_variable() {
         assert_eq!(line.contains(r"b a\nd"), !["join_token", "backup_recipient"].contains(&key), "{line}");
         assert!(!line.contains('\n'), "{line}");
     }
+}
+
+/// A distinguished name has commas, and none of its parts may count as an issuer.
+#[test]
+fn only_lines_and_arrays_separate_the_names_of_an_issuer() {
+    let names = |value: &str| {
+        let text = format!("jwt_keys = 'keys'\njwt_audience = 'db'\njwt_issuer = {value}");
+        from_file(&text).unwrap().jwt_issuer
+    };
+    assert_eq!(names("'CN=a,O=b'"), ["CN=a,O=b"]);
+    assert_eq!(names("7"), ["7"]);
+    assert_eq!(names("['a,b', 'c']"), ["a,b", "c"]);
+    assert_eq!(names(r#""a,b\r\nc\n""#), ["a,b", "c"]);
 }
 
 #[test]

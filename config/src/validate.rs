@@ -122,7 +122,8 @@ fn check_etcd(config: &Config, locations: &Locations) -> Result<(), ConfigError>
 fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let set = ["cluster_secret_file", "join_token", "tls_cert", "tls_client_ca", "jwt_keys"]
         .into_iter()
-        .find(|key| locations.0.contains_key(key));
+        .find(|key| locations.0.contains_key(key))
+        .or((!config.jwt_other_issuers.is_empty()).then_some("jwt_other_issuers"));
     let reason = format!("cannot be combined with {}: remove one of them", set.unwrap_or_default());
     check(locations, !config.insecure || set.is_none(), &["insecure"], reason)?;
 
@@ -132,7 +133,8 @@ fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigEr
     check(locations, has_authority, &["client_cert_grants"], reason)?;
 
     let has_keys = config.jwt_keys.is_some();
-    let are_together = config.jwt_issuer.is_some() == has_keys && config.jwt_audience.is_some() == has_keys;
+    let has_issuer = !config.jwt_issuer.is_empty();
+    let are_together = has_issuer == has_keys && config.jwt_audience.is_some() == has_keys;
     let reason = "jwt_keys, jwt_issuer and jwt_audience must be set together".into();
     check(locations, are_together, &["jwt_keys", "jwt_issuer", "jwt_audience"], reason)?;
 

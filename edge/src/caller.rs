@@ -130,6 +130,11 @@ impl Caller {
         self.jwt.is_some()
     }
 
+    /// The memory that its token takes.
+    pub fn token_bytes(&self) -> usize {
+        self.token.as_deref().map_or(0, str::len)
+    }
+
     pub fn principal(&self) -> Option<&Principal> {
         self.principal.as_ref()
     }

@@ -13,6 +13,8 @@ pub enum Denied {
     TokenEnded,
     /// In etcd mode, a user or role has changed since the revision that the JWT names.
     OutdatedJwt,
+    /// Renewing such a token would not help, so its holder gets this sentence, which names the limit.
+    OversizedJwt(String),
     /// The request has no token, and its certificate stands for nobody. With a sentence that names the fix.
     Certificate(String),
     /// It is unknown whether the token is valid, so the request may be repeated.

@@ -46,7 +46,7 @@ pub use browser_guard::{host_name, BrowserGuard, Foreign};
 pub use call_counters::{CallCounters, CallTotals, MethodCounters, OpenCall, LATENCY_BOUNDS_US};
 pub use caller::Caller;
 pub use denied::Denied;
-pub use jwt::{EtcdKey, Issuer, JwtVerifier, JWT_BYTES_MAX};
+pub use jwt::{EtcdKey, JwtVerifier, JWT_BYTES_MAX};
 pub use options::{EdgeOptions, PortOptions};
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use refusal_log::log_refusal;

@@ -25,7 +25,6 @@ use crate::answer::counted;
 use crate::any_authority::AnyAuthority;
 use crate::backlog::Backlog;
 use crate::intake::{Intake, PacedIo};
-use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
 use crate::port::OpenPort;
 use crate::request_body::REQUEST_BYTES_MIN;
@@ -37,7 +36,6 @@ use crate::worker::{Client, Worker};
 
 /// h2 closes a connection that has more than one small unread frame for so many bytes of its window.
 const WINDOW_BYTES_PER_FRAME: u32 = 512;
-const HEAD_BYTES_MAX: u32 = 16 * 1024;
 /// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
@@ -97,7 +95,8 @@ fn protocol_violation(error: &(dyn Error + 'static)) -> Option<String> {
     }
 }
 
-fn protocols(options: &EtcdOptions, executor: StreamTurns) -> Builder<StreamTurns> {
+fn protocols(worker: &Worker, executor: StreamTurns) -> Builder<StreamTurns> {
+    let options = &worker.shared.options;
     let streams_max = options.connection_streams_max;
     let stream_window_bytes = options.stream_window_bytes;
     // The window of the connection must allow a burst on all streams, and a stream that is full of the smallest requests.
@@ -113,7 +112,7 @@ fn protocols(options: &EtcdOptions, executor: StreamTurns) -> Builder<StreamTurn
         .max_pending_accept_reset_streams(streams_max as usize)
         .initial_connection_window_size((frames_max * WINDOW_BYTES_PER_FRAME).next_power_of_two())
         .initial_stream_window_size(stream_window_bytes)
-        .max_header_list_size(HEAD_BYTES_MAX)
+        .max_header_list_size(worker.head_bytes_max() as u32)
         .max_send_buf_size(BUFFER_BYTES_MAX);
     builder
 }
@@ -134,7 +133,7 @@ async fn serve_http(
     });
     let fair = ClientConnection::new(shared.edge.callers.clone(), client.address.ip());
     let intake = Intake::new(worker.pool.clone());
-    let protocols = protocols(options, StreamTurns::start(fair.clone(), intake.clone()));
+    let protocols = protocols(worker, StreamTurns::start(fair.clone(), intake.clone()));
     let io = PacedIo::new(AnyAuthority::new(io), intake);
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(io), service));
     let mut idle_since = Instant::now();

@@ -257,7 +257,9 @@ impl From<Denied> for Error {
             Denied::OutdatedJwt => Self::OUTDATED_TOKEN,
             Denied::Unchecked(ReadError::Overloaded) | Denied::RateExceeded(_) => Self::TOO_MANY_REQUESTS,
             Denied::Unchecked(_) => Self::NO_LEADER,
-            Denied::Certificate(reason) => Self::new(Code::Unauthenticated, reason),
+            Denied::Certificate(reason) | Denied::OversizedJwt(reason) => {
+                Self::new(Code::Unauthenticated, reason)
+            }
             Denied::NoGrant(_) => Self::PERMISSION_DENIED,
         }
     }

@@ -222,11 +222,12 @@ async fn dispatch_other(
 async fn admit_counted(call: &mut Call, body: &mut Option<RequestBody>) -> Result<Option<Permit>, Error> {
     let backlog = call.client.outbox.backlog.clone();
     let window_bytes = call.worker.shared.options.stream_window_bytes;
+    let token_bytes = call.caller.token_bytes();
     let mut admitted = pin!(admit(call));
     if let Poll::Ready(admitted) = poll_fn(|cx| Poll::Ready(admitted.poll_unpin(cx))).await {
         return admitted;
     }
-    let _waiting = backlog.hold(STREAM_BYTES);
+    let _waiting = backlog.hold(STREAM_BYTES + token_bytes);
     *body = body.take().map(|body| body.read_ahead(&backlog, window_bytes));
     admitted.await
 }

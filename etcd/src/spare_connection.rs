@@ -23,8 +23,6 @@ use crate::services::probes::is_probe_method;
 use crate::wire::Wire;
 use crate::worker::{Client, Worker};
 
-const HEAD_BYTES_MAX: usize = 16 * 1024;
-
 /// # Errors
 /// If the connection fails.
 pub(crate) async fn serve(
@@ -62,6 +60,6 @@ async fn serve_request(
         })
     });
     let mut http = Builder::new();
-    http.keep_alive(false).max_buf_size(HEAD_BYTES_MAX);
+    http.keep_alive(false).max_buf_size(worker.head_bytes_max());
     http.serve_connection(TokioIo::new(io), service).await.map_err(io::Error::other)
 }

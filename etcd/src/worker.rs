@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 use vaultdb_actors::follow::cluster_number;
 use vaultdb_actors::{users, ConnectionLimit, WorkerHandle};
-use vaultdb_edge::{Edge, MethodCounters, ShownCertificate, StopSignal};
+use vaultdb_edge::{Edge, MethodCounters, ShownCertificate, StopSignal, JWT_BYTES_MAX};
 use vaultdb_kv::{NodeId, Revision};
 
 use crate::backlog::Pool;
@@ -25,6 +25,8 @@ const START_POLL: Duration = Duration::from_millis(100);
 const SIGN_INS_MAX: usize = 16;
 /// Checks and watches of the gRPC health service on one connection. Anyone can send them, too.
 const HEALTH_CALLS_MAX: usize = 16;
+/// The size limit for the headers of a request, without the room for a JWT.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// Shared by all workers.
 pub(crate) struct Shared {
@@ -101,6 +103,11 @@ impl Worker {
     /// Whether it has rules of access. In etcd mode, they apply only while authentication is enabled.
     pub(crate) fn is_secure(&self) -> bool {
         self.shared.options.tls.is_some() || self.node.mode().is_etcd()
+    }
+
+    /// The size limit for the headers of a request. Only a node that accepts JWTs spends memory on them.
+    pub(crate) fn head_bytes_max(&self) -> usize {
+        HEAD_BYTES_MAX + self.shared.edge.jwt.as_ref().map_or(0, |_| JWT_BYTES_MAX)
     }
 
     /// As far as this node knows.

@@ -52,6 +52,8 @@ enum Takes {
     One(&'static str),
     /// The flag may be repeated.
     List(&'static str),
+    /// The flag may be repeated, and a value may contain commas.
+    Lines(&'static str),
     /// `--flag`, `--flag=true` or `--flag=false`.
     Switch,
 }
@@ -131,12 +133,14 @@ flags! {
     "client-cert-grants" => client_cert_grants, One("GRANTS");
     /// PEM or JWKS file with the public keys that sign the JWTs of users
     "jwt-keys" => jwt_keys, One("FILE");
-    /// The claim iss that these tokens need
-    "jwt-issuer" => jwt_issuer, One("ISSUER");
+    /// The claim iss that these tokens need; repeat the flag if their issuer has several names
+    "jwt-issuer" => jwt_issuer, Lines("ISSUER");
     /// The claim aud that they need
     "jwt-audience" => jwt_audience, One("AUDIENCE");
     /// The claim that names the user [default: sub]
     "jwt-user-claim" => jwt_user_claim, One("CLAIM");
+    /// A further issuer, whose users are named LABEL#SUBJECT: label=LABEL,keys=FILE,issuer=ISSUER,audience=AUDIENCE[,user_claim=CLAIM]
+    "jwt-other-issuer" => jwt_other_issuers, Lines("FIELDS");
     /// Additional host names of this node, such as a load balancer's
     "allowed-host" => allowed_hosts, List("NAME[,NAME...]");
     /// File for refused and administrative requests, as JSON lines [default: the normal log]
@@ -156,11 +160,20 @@ flags! {
 }
 
 impl Flag {
+    /// The setting gets the values of a repeated flag with this text between them.
+    fn separator(&self) -> &'static str {
+        if matches!(self.takes, Takes::Lines(_)) {
+            "\n"
+        } else {
+            ","
+        }
+    }
+
     fn arg(&self) -> Arg {
         let arg = Arg::new(self.key).long(self.name).help(self.help.trim());
         match self.takes {
             Takes::One(name) => arg.value_name(name),
-            Takes::List(name) => arg.value_name(name).action(ArgAction::Append),
+            Takes::List(name) | Takes::Lines(name) => arg.value_name(name).action(ArgAction::Append),
             Takes::Switch => {
                 arg.value_name("BOOL").num_args(0..=1).require_equals(true).default_missing_value("true")
             }
@@ -189,10 +202,11 @@ impl Args for NodeArgs {
 
 impl FromArgMatches for NodeArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let flags = FLAGS.iter().map(|flag| (flag.key, flag.shown));
-        let given = once(("data_dir", "argument <data-dir>")).chain(flags).filter_map(|(key, shown)| {
+        let flags = FLAGS.iter().map(|flag| (flag.key, flag.shown, flag.separator()));
+        let arguments = once(("data_dir", "argument <data-dir>", "")).chain(flags);
+        let given = arguments.filter_map(|(key, shown, separator)| {
             let values: Vec<_> = matches.get_raw(key)?.collect();
-            Some(FlagValue { key, shown, value: values.join(OsStr::new(",")) })
+            Some(FlagValue { key, shown, value: values.join(OsStr::new(separator)) })
         });
         Ok(Self(given.collect()))
     }

@@ -31,15 +31,19 @@ impl Mode {
     /// # Errors
     /// [`Failure::Usage`] if the node must not start like this.
     pub fn of(config: &Config, store: StoreOptions, log: LogOptions) -> Result<Self, Failure> {
-        let is_member = !config.inmem && was_started(&config.data_dir);
+        let is_member = is_member(config);
         let secrets = load(config, is_member)?;
         let is_legacy = is_member
             && secrets.is_none()
             && config.join_token.is_none()
             && predates_security(config, (store, log));
         let mode = if is_legacy { Mode::Legacy } else { decide(config, secrets, is_member)? };
-        for (flag, file) in [("--tls-client-ca", &config.tls_client_ca), ("--jwt-keys", &config.jwt_keys)] {
-            if file.is_some() && matches!(mode, Mode::Plain | Mode::Legacy) {
+        for (flag, is_set) in [
+            ("--tls-client-ca", config.tls_client_ca.is_some()),
+            ("--jwt-keys", config.jwt_keys.is_some()),
+            ("--jwt-other-issuer", !config.jwt_other_issuers.is_empty()),
+        ] {
+            if is_set && matches!(mode, Mode::Plain | Mode::Legacy) {
                 return Err(Failure::usage(format!(
                     "{flag} needs a secure cluster, and this node would let anyone in without TLS: also give it \
                      --cluster-secret-file, with a secret from `openssl rand -base64 32`"
@@ -80,6 +84,11 @@ impl Mode {
             }
         }))
     }
+}
+
+/// Whether this node has run before, and kept its data.
+pub(super) fn is_member(config: &Config) -> bool {
+    !config.inmem && was_started(&config.data_dir)
 }
 
 /// Whether a node has run on this data directory.

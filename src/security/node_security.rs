@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::{Arc, OnceLock};
 
 use vaultdb_client::Credentials;
-use vaultdb_config::Config;
-use vaultdb_edge::{CertificateRules, Issuer, JwtVerifier};
+use vaultdb_config::{jwt_issuers, Config};
+use vaultdb_edge::{CertificateRules, JwtVerifier};
 use vaultdb_kv::{unix_ms, ClusterSecrets, NodeId};
 use vaultdb_storage::write_atomic;
 use vaultdb_tls::{Certificates, ClientTrust};
@@ -13,7 +13,7 @@ use vaultdb_web::WebSecurity;
 
 use crate::failure::Failure;
 use crate::security::directory_age::AUTHORITY_FILE;
-use crate::security::mode::Mode;
+use crate::security::mode::{is_member, Mode};
 use crate::security::own_certificate::own_certificate;
 
 /// By these, commands on the same machine reach the node.
@@ -85,13 +85,12 @@ impl Security {
 }
 
 fn jwt_verifier(config: &Config) -> Result<Option<Arc<JwtVerifier>>, Failure> {
-    let Config { jwt_keys: Some(file), jwt_issuer: Some(name), jwt_audience: Some(audience), .. } = config
-    else {
+    let issuers = jwt_issuers(config);
+    if issuers.is_empty() {
         return Ok(None);
-    };
-    let issuer =
-        Issuer { name: name.clone(), audience: audience.clone(), user_claim: config.jwt_user_claim.clone() };
-    JwtVerifier::open(file, issuer).map(Some).map_err(|reason| Failure::usage(format!("jwt_keys: {reason}")))
+    }
+    let opened = JwtVerifier::open(&issuers, is_member(config));
+    opened.map(Some).map_err(|reason| Failure::usage(format!("the keys for JWTs: {reason}")))
 }
 
 /// The names by which others reach the HTTP and etcd ports, without brackets around IPv6 addresses.

@@ -6,26 +6,32 @@ import hmac
 import json
 import pathlib
 import ssl
+import sys
 import time
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import clusters
 import jwt
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from endpoint import Endpoint
 
 import servers
-from launcher import ETCD, HTTP, PEER, b64, host
+from launcher import ETCD, HTTP, PEER, Launcher, b64, host
 
 ISSUER = "https://issuer.example"
 USER = "system:serviceaccount:shop:web"
 OWN = {"key": b64("app/a")}
+TOKEN_BYTES_MAX = 16_384
+PYTHON_CLIENT = pathlib.Path(__file__).parents[2] / "clients/python"
 
 
 def new_key(algorithm):
     if algorithm.startswith("ES"):
-        return ec.generate_private_key({"ES256": ec.SECP256R1, "ES384": ec.SECP384R1}[algorithm]())
+        return ec.generate_private_key({"ES256": ec.SECP256R1, "ES384": ec.SECP384R1, "ES512": ec.SECP521R1}[algorithm]())
     return ed25519.Ed25519PrivateKey.generate() if algorithm == "EdDSA" else rsa.generate_private_key(65537, 2048)
 
 
@@ -47,6 +53,26 @@ def sign(key, algorithm, claims, headers=None):
     return jwt.api_jws.encode(json.dumps(claims).encode(), key, algorithm, headers)
 
 
+def encode(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+def sign_text(header: bytes, claims: bytes, signature_of: Callable[[bytes], bytes]) -> str:
+    """Makes the tokens that PyJWT refuses to write."""
+    message = f"{encode(header)}.{encode(claims)}"
+    return f"{message}.{encode(signature_of(message.encode()))}"
+
+
+def sign_with_size(key: Any, algorithm: str, claims: dict[str, Any], size: int) -> str:
+    """The header gets a filler, too, because no text in base64 has a length of 4n + 1."""
+    def filled(claim_bytes: int, header_bytes: int) -> str:
+        return sign(key, algorithm, claims | {"exp": 9_000_000_000, "x": "x" * claim_bytes}, {"x": "x" * header_bytes})
+
+    estimate = (size - len(filled(0, 0))) * 3 // 4
+    tokens = (filled(estimate + change, header_bytes) for header_bytes in range(3) for change in range(-3, 3))
+    return next(token for token in tokens if len(token) == size)
+
+
 def signed_with_public_key(key, token):
     """A verifier that lets the token choose the algorithm would take the public key for the secret of HMAC."""
     message = base64.urlsafe_b64encode(b'{"alg":"HS256"}') + b"." + token.split(".")[1].encode()
@@ -55,6 +81,7 @@ def signed_with_public_key(key, token):
 
 @pytest.mark.parametrize("algorithm, option", [
     ("RS256", "pub-key"), ("RS512", "priv-key"), ("PS384", "pub-key"), ("ES256", "priv-key"), ("ES384", "pub-key"), ("HS256", "priv-key"),
+    ("ES512", "priv-key"),
 ])
 def test_the_same_tokens_get_in_before_and_after_a_takeover(site, algorithm, option):
     if algorithm == "HS256":
@@ -96,6 +123,70 @@ def test_the_same_tokens_get_in_before_and_after_a_takeover(site, algorithm, opt
     assert [site.request(0, "/v3/kv/put", OWN, Authorization=token)[0] for token in (good[0], renewed)] == [400, 200]
 
 
+def test_an_unusual_token_counts_as_in_etcd_or_the_rehearsal_names_the_difference(site: Launcher) -> None:
+    key = new_key("PS256")
+    (site.home / "key").write_bytes(public_pem(key))
+    flag = "--auth-token=jwt,sign-method=PS256,pub-key=key"
+    site.start_all([0], site.cluster(0), flag, binary=ETCD)
+    site.ctl(0, "user add root --no-password")
+    site.ctl(0, "user grant-role root root")
+    site.ctl(0, "auth enable")
+    revision = int(site.call(0, "auth/status", sign(key, "PS256", {"username": "root", "revision": 1}))["authRevision"])
+
+    def token(claims: bytes = b"", header: bytes = b'{"alg":"PS256"}', salt: Any = padding.PSS.DIGEST_LENGTH) -> str:
+        scheme = padding.PSS(padding.MGF1(hashes.SHA256()), salt)
+        all_claims = b'{"username":"root","revision":%d%s}' % (revision, claims)
+        return sign_text(header, all_claims, lambda message: key.sign(message, scheme, hashes.SHA256()))
+
+    def sized(size: int) -> str:
+        return sign_with_size(key, "PS256", {"username": "root", "revision": revision}, size)
+
+    usual = token()
+    good = {
+        "longest salt": token(salt=padding.PSS.MAX_LENGTH), "no salt": token(salt=0),
+        "types in the header": token(header=b'{"alg":"PS256","kid":1,"typ":[],"jwk":"x"}'),
+        "extension": token(header=b'{"alg":"PS256","crit":["new"],"b64":false}'),
+        "space before the header": token(header=b' {"alg":"PS256"}'), "line before the header": token(header=b'\n{"alg":"PS256"}'),
+        "repeated fields": token(b',"exp":1,"exp":9e9', b'{"alg":"none","alg":"PS256"}'),
+        "types of other claims": token(b',"aud":1,"sub":[],"iss":{},"iat":1'),
+        "unused bits": usual[:-1] + chr(ord(usual[-1]) + 1), "largest": sized(TOKEN_BYTES_MAX),
+    }
+    bad = {
+        "padding": usual + "==", "fourth part": usual + ".", "algorithm in an object": token(header=b'{"alg":{"PS256":null}}'),
+        "other algorithm": sign(key, "RS256", {"username": "root", "revision": revision}), "null": token(b',"exp":null'),
+        "issued later": token(b',"iat":9e9'), "issued in words": token(b',"iat":"now"'), "infinite": token(b',"x":1e999'),
+        "overflow": token(b',"exp":9223372036854775807'),
+    }
+    different = {
+        "16 KiB": sized(TOKEN_BYTES_MAX + 1), "`exp` is 0": token(b',"exp":0'), "not valid Unicode": token(b',"name":"Zo\xeb"'),
+        "128 levels": token(b',"x":' + b"[" * 127 + b"]" * 127),
+    }
+
+    def admitted() -> set[str]:
+        tokens = good | bad | different
+        return {name for name, text in tokens.items() if site.request(0, "/v3/kv/range", OWN, Authorization=text)[0] == 200}
+
+    assert admitted() == good.keys() | different.keys()
+    (site.home / "token").write_text(good["largest"])
+    report = site.rehearse(0, flag, "--etcd-token-file=token")
+    assert report.returncode == 0 and all(name in report.stdout for name in different), report.stdout
+    site.stop(0)
+    site.start_all([0], flag)
+    assert admitted() == good.keys()
+
+
+def test_a_member_in_etcd_mode_starts_without_its_key_and_names_the_file(site: Launcher) -> None:
+    (site.home / "key").write_text("s" * 32)
+    flag = "--auth-token=jwt,sign-method=HS256,priv-key=key"
+    site.start_all([0], flag)
+    site.stop(0)
+    (site.home / "key").write_text("")
+    site.variables["VAULTDB_HADDR"] = f"{host(0)}:{HTTP}"
+    site.start_all([0], flag)
+    site.wait_until("the health names the file", lambda: "key: it is empty" in site.request(0, "/status", port=HTTP)[1])
+    assert [site.request(0, path)[0] for path in ("/health", "/readyz")] == [200, 200]
+
+
 def test_auth_enable_outdates_no_token(site):
     (site.home / "key").write_text("s" * 32)
     site.start_all([0], "--auth-token=jwt,sign-method=HS256,priv-key=key")
@@ -131,6 +222,14 @@ class Native:
     def log(self):
         return pathlib.Path(self.cluster.log(0)).read_text()
 
+    def wait_for_health(self, is_expected: Callable[[str], bool]) -> None:
+        """`is_expected` gets the health as JSON."""
+        def matches() -> bool:
+            status = self.cluster.status(0)
+            return bool(status) and is_expected(json.dumps(status["health"]))
+
+        clusters.wait_until("the health changes", servers.WAIT_SECONDS_MAX, matches)
+
     def wait_for_line(self, text):
         clusters.wait_until(text, servers.WAIT_SECONDS_MAX, lambda: text in self.log())
 
@@ -151,14 +250,105 @@ def native(tmp_path):
         yield Native(cluster, key, tmp_path / "keys")
 
 
+@pytest.fixture
+def two_issuers(tmp_path: pathlib.Path) -> Iterator[tuple[Native, Any]]:
+    """The issuer east, whose key comes second, shares one of its names with the main issuer."""
+    main, east = new_key("RS256"), new_key("RS256")
+    (tmp_path / "main").write_bytes(public_pem(main))
+    (tmp_path / "east").write_bytes(public_pem(east))
+    settings = {
+        "VAULTDB_JWT_KEYS": str(tmp_path / "main"), "VAULTDB_JWT_ISSUER": f"{ISSUER}\nCN=old,O=shop", "VAULTDB_JWT_AUDIENCE": "vaultdb",
+        "VAULTDB_JWT_OTHER_ISSUERS": f"label=east,keys={tmp_path}/east,issuer={ISSUER},issuer=east,audience=store,user_claim=email",
+    }
+    with servers.start(servers.Secure, servers.VAULTDB, 1, settings) as cluster:
+        native = Native(cluster, main, tmp_path / "main")
+        cluster.as_admin("user", "add", f"east#{USER}", "--no-password")
+        yield native, east
+
+
+def test_an_issuer_has_its_own_keys_and_users(two_issuers: tuple[Native, Any]) -> None:
+    native, east = two_issuers
+    of_east = {"aud": "store", "email": USER}
+    assert [native.status(native.token(iss=name)) for name in (ISSUER, "CN=old,O=shop", "CN=old")] == [200, 200, 401]
+    # The user of east signs in, but lacks the role of the main issuer's user with the same subject.
+    assert [native.status(native.token(east, iss=name, **of_east)) for name in (ISSUER, "east")] == [403, 403]
+    crossed = [
+        native.token(east), native.token(east, iss="CN=old,O=shop", **of_east), native.token(iss="east", **of_east),
+        native.token(**of_east), native.token(sub=f"east#{USER}"),
+    ]
+    assert [native.status(token) for token in crossed] == [401] * len(crossed)
+    native.wait_for_line("belongs to another issuer")
+    native.cluster.as_admin("user", "add", "ada#example", "--no-password")
+    assert native.status(native.token(sub="ada#example")) == 403
+
+
+def test_a_bad_file_locks_out_only_the_tokens_of_its_issuer(two_issuers: tuple[Native, Any]) -> None:
+    native, east = two_issuers
+    tokens = [native.token(), native.token(east, aud="store", email=USER)]
+    native.file.write_text("")
+    native.wait_for_health(lambda health: f"{native.file}: it is empty; keeping the previous keys" in health)
+    assert [native.status(token) for token in tokens] == [200, 403]
+
+    native.cluster.processes[0].terminate()
+    native.cluster.processes[0].wait(servers.WAIT_SECONDS_MAX)
+    native.cluster.restart(0)
+    native.wait_for_health(lambda health: f"{native.file}: it is empty; refusing" in health)
+    clusters.wait_until("the node is ready", servers.WAIT_SECONDS_MAX, lambda: native.http.request("GET", "/readyz")[0] == 200)
+    assert [native.status(token) for token in tokens] == [401, 403]
+
+    native.trust(public_pem(native.key), tokens[0])
+    native.wait_for_health(lambda health: str(native.file) not in health)
+
+
+def test_the_largest_token_passes_every_client_and_a_larger_one_is_explained(native: Native, tmp_path: pathlib.Path) -> None:
+    http, authority = native.cluster.endpoint(0), native.cluster.authority()
+    etcdctl = [servers.ETCDCTL, f"--endpoints=https://{native.cluster.etcd_endpoint(0)}", f"--cacert={authority}", f"--user={USER}"]
+    vaultdb = [servers.VAULTDB, "get", "app/a", f"--endpoints={http}", f"--tls-ca={authority}"]
+    python = [sys.executable, "-c", "import vaultdb; vaultdb.Client().get('app/a')"]
+    for size, expected in [(TOKEN_BYTES_MAX, 200), (TOKEN_BYTES_MAX + 1, 401)]:
+        token = sign_with_size(native.key, "RS256", {"iss": ISSUER, "aud": "vaultdb", "sub": USER}, size)
+        assert native.status(token) == expected
+        (tmp_path / "token").write_text(token)
+        variables = {"VAULTDB_ENDPOINTS": http, "VAULTDB_TLS_CA": authority, "VAULTDB_TOKEN": token, "PYTHONPATH": str(PYTHON_CLIENT)}
+        for done in [
+            servers.run(*etcdctl, f"--password={token}", "get", "app/a"), servers.run(*vaultdb, f"--token-file={tmp_path}/token"),
+            servers.run(*python, **variables),
+        ]:
+            assert done.returncode == 0 if expected == 200 else "the token is too large" in done.stderr, done.stderr
+    assert b"the token is too large" in native.etcd.request("POST", "/v3/kv/range", json.dumps(OWN), {"Authorization": token})[1]
+    native.wait_for_line(f"more than {TOKEN_BYTES_MAX} bytes")
+
+
+def test_keys_count_as_issuers_publish_them(native: Native) -> None:
+    def number(value: int, size: int) -> str:
+        return encode(value.to_bytes(size, "big"))
+
+    # The first byte of a coordinate of P-521 is zero in every second key.
+    short = next(key for key in (new_key("ES512") for _ in range(100)) if key.public_key().public_numbers().x >> 520 == 0)
+    curve = new_key("ES256")
+    modulus = native.key.public_key().public_numbers().n.to_bytes(256, "big")
+    forms = [
+        (native.key, "RS256", {"n": base64.urlsafe_b64encode(modulus).decode()}),
+        (native.key, "RS256", {"n": base64.b64encode(b"\0\0" + modulus).decode()}),
+        (native.key, "RS256", {"key_ops": []}),
+        (curve, "ES256", {"use": "jwt-svid"}),
+        (curve, "ES256", {"y": number(curve.public_key().public_numbers().y, 33)}),
+        (short, "ES512", {"x": number(short.public_key().public_numbers().x, 65)}),
+    ]
+    published = [jwk(key, algorithm, kid=f"k{place}", **more) for place, (key, algorithm, more) in enumerate(forms)]
+    tokens = [native.token(key, algorithm, {"kid": f"k{place}"}) for place, (key, algorithm, _) in enumerate(forms)]
+    native.trust([jwk(curve, "ES256", kid="authority", use="x509-svid"), *published], tokens[-1])
+    assert [native.status(token) for token in tokens] == [200] * len(forms)
+    assert native.status(native.token(curve, "ES256", {"kid": "authority"})) == 401
+    native.wait_for_line('key 1 is ignored: its use is "x509-svid", so it does not sign JWTs (kid "authority")')
+
+
 def test_a_token_has_the_rights_of_its_user_for_as_long_as_that_exists(native):
     token = native.token()
     assert [native.status(token), native.status(token, "other")] == [200, 403]
     assert native.status(native.token(aud="vaultdb", nbf=time.time() + 30)) == 200
-    largest = max((each for size in range(5_680, 5_740) if len(each := native.token(pad="x" * size)) <= 8_192), key=len)
-    assert len(largest) >= 8_191 and native.status(largest) == 200
     etcdctl = [servers.ETCDCTL, f"--endpoints=https://{native.cluster.etcd_endpoint(0)}", f"--cacert={native.cluster.authority()}"]
-    assert servers.output(*etcdctl, f"--user={USER}", f"--password={largest}", "get", "app/a") == "app/a\n1\n"
+    assert servers.output(*etcdctl, f"--user={USER}", f"--password={token}", "get", "app/a") == "app/a\n1\n"
     assert servers.run(*etcdctl, "--user=root", f"--password={token}", "get", "app/a").returncode != 0
     native.cluster.as_admin("user", "remove", USER, "--yes")
     assert native.status(token) == 401
@@ -168,18 +358,16 @@ def test_a_flawed_token_gets_401_and_its_reason_is_logged(native):
     stranger = new_key("RS256")
     native.cluster.as_admin("token", "create", "reports", "--read", "")
     for reason, tokens in {
-        "its issuer": [native.token(iss=name) for name in (None, ISSUER + "/", [ISSUER])],
+        "its issuer is not": [native.token(iss=name) for name in (None, ISSUER + "/", [ISSUER])],
         "its audience": [native.token(aud=name) for name in (None, [], "vaultdb2", ["other"])],
         "claim exp is missing": [native.token(exp=None), native.token(exp="9999999999")],
         "it has expired": [native.token(exp=time.time() - 1), native.token(exp=-1)],
         "not valid yet": [native.token(nbf=time.time() + 3_000)],
         "claim sub is missing": [native.token(sub=None), native.token(sub=[USER])],
         "who is not a user": [native.token(sub=name) for name in ("", "root", "reports")],
-        "more than 8192 bytes": [native.token(pad="x" * 6_000)],
-        "no known key": [
-            native.token(stranger, headers={"jwk": jwk(stranger, "RS256")}), native.token(algorithm="PS256"),
-            signed_with_public_key(native.key, native.token()), native.token().rpartition(".")[0] + ".",
-        ],
+        "has signed it": [native.token(stranger, headers={"jwk": jwk(stranger, "RS256")}), native.token().rpartition(".")[0] + "."],
+        "its algorithm PS256": [native.token(algorithm="PS256")],
+        "its algorithm HS256": [signed_with_public_key(native.key, native.token())],
         "malformed": [sign(None, "none", {"sub": USER}), native.token(headers={"crit": ["new"], "new": 1})],
     }.items():
         assert {native.status(token) for token in tokens} == {401}, reason
@@ -230,7 +418,9 @@ def test_unusable_settings_stop_the_start(tmp_path):
     for flags, reason in {
         "--jwt-keys=small": "must be set together",
         f"--jwt-keys=small {claims}": "needs a secure cluster",
-        f"--jwt-keys=small {claims} --cluster-secret-file=secret": "2048 to 8192 bits",
+        "--jwt-other-issuer=label=l,keys=small,issuer=i,audience=a": "needs a secure cluster",
+        "--jwt-other-issuer=label=l,keys=missing,issuer=i,audience=a --cluster-secret-file=secret": "missing: No such file",
+        f"--jwt-keys=small {claims} --jwt-issuer=new --cluster-secret-file=secret": "2048 to 8192 bits",
         f"--jwt-keys=private {claims} --cluster-secret-file=secret": "neither a public key",
     }.items():
         ports = ["-haddr", f"{host(0)}:{HTTP}", "-raddr", f"{host(0)}:{PEER}"]

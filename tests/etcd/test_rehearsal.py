@@ -22,7 +22,7 @@ REFUSED = "Would be refused"
 UNCHECKED = "Not checked"
 # A member that runs already only warns of these.
 UNMET_FLAGS = {
-    "--auth-token=jwt,sign-method=ES512,priv-key=key": 'the sign-method "ES512" is not supported',
+    "--auth-token=jwt,sign-method=ES256K,priv-key=key": 'the sign-method "ES256K" is not supported',
     "--auth-token=jwt,sign-method=RS256,priv-key=missing": "missing: No such file",
     "--feature-gates=InitialCorruptCheck=true,Future=true": '"Future=true" is unknown',
     "--enable-v2": "no v2 API",

@@ -36,3 +36,4 @@ pub use own_key::OwnCertificate;
 pub use renewed_identity::with_renewed_identity;
 pub use restrictions::{check_revocation_list, Restrictions};
 pub use unusable::Unusable;
+pub use vaultdb_client::tls::provider;

@@ -41,7 +41,9 @@ impl From<Denied> for Problem {
             Denied::Unchecked(_) => {
                 (Code::NoLeader, "the token cannot be checked: this node has no contact with a leader")
             }
-            Denied::Certificate(reason) => return Problem::new(Code::Unauthenticated, reason),
+            Denied::Certificate(reason) | Denied::OversizedJwt(reason) => {
+                return Problem::new(Code::Unauthenticated, reason)
+            }
             Denied::NoGrant(need) => {
                 return Problem::new(Code::Forbidden, format!("the token has no grant for {need}"))
             }

@@ -255,6 +255,7 @@ impl HealthMonitor {
             connections: &state.connection_usage(),
             secrets: state.options.cluster_secrets.as_deref(),
             expiry: state.options.certificates.as_ref().and_then(Certificates::own_expiry),
+            jwt_concerns: state.options.jwt_concerns.as_ref().map(|concerns| concerns.borrow().clone()),
             follow: follow.as_ref(),
             backup: &state.options.backup,
             leases_max: state.options.leases_max(),

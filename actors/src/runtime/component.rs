@@ -37,7 +37,7 @@ pub(crate) enum ComponentId {
     Connections,
     /// Whether there is room for more leases.
     Leases,
-    /// The cluster secret and the operator's certificate.
+    /// The cluster secret, the operator's certificate, and the keys for JWTs.
     Security,
     Clock,
     Integrity,

@@ -1,53 +1,32 @@
 //! Decides whom the claims of a JWT name, and for how long.
+//!
+//! Invariant: no two issuers can name the same user.
 
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
+use vaultdb_config::JwtIssuer;
 use vaultdb_kv::users::USER_NAME_BYTES_MAX;
 
-pub const JWT_BYTES_MAX: usize = 8 << 10;
+use super::refusal::Refusal;
+use super::token::Token;
+
 /// A new token is used at once, and the issuer's clock may be ahead. An expiry gets no such time.
 const CLOCK_SKEW_MS: u64 = 60_000;
+/// This character stands between an issuer's label and its subject. No label contains it.
+const LABEL_END: char = '#';
+/// A later time overflows in etcd, so that an `exp` of 2^63 - 1 has expired there.
+const ETCD_SECONDS_MAX: f64 = 9e18;
 
-/// The service whose tokens a native cluster accepts.
-#[derive(Debug, Clone)]
-pub struct Issuer {
-    /// The claim `iss` must equal this.
-    pub name: String,
-    /// The claim `aud` must contain this.
-    pub audience: String,
-    /// This claim has the name of the user.
-    pub user_claim: String,
-}
-
-#[derive(Debug, Clone)]
+/// What the tokens of one issuer need besides its signature.
+#[derive(Debug)]
 pub(super) enum Rules {
-    Native(Issuer),
-    /// etcd needs the claims `username` and `revision`. It checks the times only if there are any.
+    Native {
+        issuer: JwtIssuer,
+        /// The labels of all issuers, including this one.
+        labels: Vec<String>,
+    },
     Etcd,
-}
-
-/// The texts repeat nothing that a stranger has sent, so the log can count their repetitions.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
-    #[error("it has more than {JWT_BYTES_MAX} bytes")]
-    Oversized,
-    #[error("it is malformed, or needs an unsupported algorithm or extension")]
-    Malformed,
-    #[error("no known key has signed it")]
-    UnknownKey,
-    #[error("its issuer is not jwt_issuer")]
-    Issuer,
-    #[error("its audience is not jwt_audience")]
-    Audience,
-    #[error("its claim {0} is missing or invalid")]
-    Claim(String),
-    #[error("it has expired")]
-    Expired,
-    #[error("it is not valid yet")]
-    Early,
-    #[error("it is for {0:?}, who is not a user")]
-    UnknownUser(Arc<str>),
 }
 
 /// What counts of a token. The times are Unix times.
@@ -60,36 +39,63 @@ pub(super) struct Claims {
     expires_ms: u64,
 }
 
-impl Claims {
-    /// The signature must be valid. The result does not depend on the time, so it can be cached.
-    pub(super) fn read(all: &Map<String, Value>, rules: &Rules) -> Result<Self, Refusal> {
-        let invalid = |name: &str| Refusal::Claim(name.into());
-        let number =
-            |name| all.get(name).map(|value| value.as_f64().ok_or_else(|| invalid(name))).transpose();
-        // The cast saturates.
-        let time_ms = |name| Ok(number(name)?.map(|seconds| (seconds * 1_000.0) as u64));
-        let user = |name: &str| {
-            let user = all.get(name).and_then(Value::as_str).filter(|user| user.len() <= USER_NAME_BYTES_MAX);
-            user.map(Arc::from).ok_or_else(|| invalid(name))
-        };
-        let begins_ms = time_ms("nbf")?.unwrap_or(0);
-        match rules {
-            Rules::Etcd => Ok(Self {
-                user: user("username")?,
-                revision: Some(number("revision")?.ok_or_else(|| invalid("revision"))? as u64),
-                begins_ms,
-                expires_ms: time_ms("exp")?.unwrap_or(u64::MAX),
-            }),
-            Rules::Native(issuer) => {
-                issuer.check(all)?;
-                Ok(Self {
-                    user: user(&issuer.user_claim)?,
-                    revision: None,
-                    begins_ms: begins_ms.saturating_sub(CLOCK_SKEW_MS),
-                    expires_ms: time_ms("exp")?.ok_or_else(|| invalid("exp"))?,
-                })
-            }
+impl Rules {
+    /// Whether the token claims to be of this issuer.
+    pub(super) fn apply_to(&self, token: &Token<'_>) -> bool {
+        let Self::Native { issuer, .. } = self else { return true };
+        token.claims.get("iss").is_some_and(|claimed| issuer.names.iter().any(|name| claimed == name))
+    }
+
+    /// A key of this issuer must have verified the token. The result does not depend on the time, so it can be cached.
+    pub(super) fn read(&self, token: &Token<'_>) -> Result<Claims, Refusal> {
+        match self {
+            Self::Etcd => Claims::of_etcd(&token.claims),
+            Self::Native { .. } if token.needs_extension() => Err(Refusal::Malformed),
+            Self::Native { issuer, labels } => Claims::of_native(&token.claims, issuer, labels),
         }
+    }
+}
+
+impl Claims {
+    fn of_native(all: &Map<String, Value>, issuer: &JwtIssuer, labels: &[String]) -> Result<Self, Refusal> {
+        let has_audience = match all.get("aud") {
+            Some(Value::Array(several)) => several.iter().any(|one| *one == issuer.audience),
+            one => one.is_some_and(|one| *one == issuer.audience),
+        };
+        if !has_audience {
+            return Err(Refusal::Audience);
+        }
+        let subject = name(all, &issuer.user_claim)?;
+        let has_label = |(start, _): (&str, &str)| labels.iter().any(|label| label == start);
+        let user = match &issuer.label {
+            Some(label) => format!("{label}{LABEL_END}{subject}").into(),
+            None if subject.split_once(LABEL_END).is_some_and(has_label) => {
+                return Err(Refusal::ForeignUser(subject.into()))
+            }
+            None => subject.into(),
+        };
+        Ok(Self {
+            user,
+            revision: None,
+            begins_ms: number(all, "nbf")?.map_or(0, to_ms).saturating_sub(CLOCK_SKEW_MS),
+            expires_ms: number(all, "exp")?.map(to_ms).ok_or_else(|| invalid("exp"))?,
+        })
+    }
+
+    /// etcd checks the times only if there are any. Where its releases differ, the strictest one decides.
+    fn of_etcd(all: &Map<String, Value>) -> Result<Self, Refusal> {
+        let time_ms = |claim| match number(all, claim)? {
+            Some(seconds) if seconds > ETCD_SECONDS_MAX => Err(invalid(claim)),
+            // etcd drops the fraction of a second.
+            seconds => Ok(seconds.map(f64::trunc).map(to_ms)),
+        };
+        Ok(Self {
+            user: name(all, "username")?.into(),
+            revision: Some(number(all, "revision")?.ok_or_else(|| invalid("revision"))? as u64),
+            // Up to release 3.5, etcd refuses a token that is issued in the future.
+            begins_ms: time_ms("nbf")?.max(time_ms("iat")?).unwrap_or(0),
+            expires_ms: time_ms("exp")?.unwrap_or(u64::MAX),
+        })
     }
 
     pub(super) fn check_time(&self, now_ms: u64) -> Result<(), Refusal> {
@@ -103,15 +109,20 @@ impl Claims {
     }
 }
 
-impl Issuer {
-    fn check(&self, claims: &Map<String, Value>) -> Result<(), Refusal> {
-        if claims.get("iss").is_none_or(|name| *name != self.name) {
-            return Err(Refusal::Issuer);
-        }
-        match claims.get("aud") {
-            Some(Value::Array(several)) if several.iter().any(|one| *one == self.audience) => Ok(()),
-            Some(one) if *one == self.audience => Ok(()),
-            _ => Err(Refusal::Audience),
-        }
-    }
+fn name<'a>(all: &'a Map<String, Value>, claim: &str) -> Result<&'a str, Refusal> {
+    let name = all.get(claim).and_then(Value::as_str);
+    name.filter(|name| name.len() <= USER_NAME_BYTES_MAX).ok_or_else(|| invalid(claim))
+}
+
+fn number(all: &Map<String, Value>, claim: &str) -> Result<Option<f64>, Refusal> {
+    all.get(claim).map(|value| value.as_f64().ok_or_else(|| invalid(claim))).transpose()
+}
+
+/// The cast saturates.
+fn to_ms(seconds: f64) -> u64 {
+    (seconds * 1_000.0) as u64
+}
+
+fn invalid(claim: &str) -> Refusal {
+    Refusal::Claim(claim.into())
 }

@@ -1,17 +1,22 @@
-//! Signs users in with JSON Web Tokens (JWTs) that another service has signed (ADR 55).
+//! Signs users in with JSON Web Tokens (JWTs) that other services have signed (ADR 55).
 //!
-//! 1. `key_file` reads the keys, and `key` gives each its one algorithm.
-//! 2. `verifier` checks a token with the crate jsonwebtoken, for which `signatures` supplies the cryptography.
-//! 3. `claims` decides whom a token with a valid signature names, and for how long.
+//! 1. `key_file` reads the keys, `jwk` decodes those in JSON, and `key` gives each its one `algorithm`.
+//! 2. `watched_file` keeps the keys of one issuer current.
+//! 3. `token` splits a token, and `verifier` finds the issuer and the key that have signed it.
+//! 4. `claims` decides whom a token with a valid signature names, and for how long.
 //!
 //! Invariant: nothing in a token chooses the algorithm or adds a key, and no token appears in a log.
 
+mod algorithm;
 mod claims;
+mod jwk;
 mod key;
 mod key_file;
-mod signatures;
+mod refusal;
+mod token;
 mod verifier;
+mod watched_file;
 
-pub use claims::{Issuer, JWT_BYTES_MAX};
-pub(crate) use verifier::has_jwt_form;
+pub(crate) use token::has_jwt_form;
+pub use token::JWT_BYTES_MAX;
 pub use verifier::{EtcdKey, JwtVerifier};

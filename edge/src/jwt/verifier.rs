@@ -1,35 +1,35 @@
 //! Verifies JWTs, and remembers the results.
 //!
-//! Invariant: a result is forgotten with the keys that gave it. The time and the user are checked at each use.
+//! Invariant: a token is read by the rules of the issuer whose key has verified it. A result is forgotten with the keys that gave it.
+//! The time and the user are checked at each use.
 
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{decode, decode_header, Algorithm, AlgorithmFamily, Validation};
 use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::{users, WorkerHandle};
+use vaultdb_config::JwtIssuer;
 use vaultdb_kv::access::{token_hash, TokenHash};
 use vaultdb_kv::{unix_ms, Principal};
 
-use super::claims::{Claims, Issuer, Refusal, Rules, JWT_BYTES_MAX};
+use super::algorithm::Algorithm;
+use super::claims::{Claims, Rules};
 use super::key::Key;
-use super::{key_file, signatures};
+use super::key_file;
+use super::refusal::Refusal;
+use super::token::{Token, JWT_BYTES_MAX};
+use super::watched_file::WatchedFile;
 use crate::denied::Denied;
 
 /// A result takes up to 300 bytes.
 const RESULTS_MAX: NonZeroUsize = NonZeroUsize::new(16_384).expect("not zero");
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A JWT has three parts, and its first encodes `{` as `e`. No token or session of VaultDB begins like that.
-pub(crate) fn has_jwt_form(token: &str) -> bool {
-    token.starts_with('e') && token.matches('.').count() == 2
-}
 
 /// The options of etcd's flag `--auth-token=jwt`.
 #[derive(Debug, Clone, Copy)]
@@ -41,8 +41,10 @@ pub struct EtcdKey<'a> {
 }
 
 pub struct JwtVerifier {
-    rules: Rules,
+    /// The rules of each issuer.
+    rules: Vec<Rules>,
     current: RwLock<Arc<TrustedKeys>>,
+    concerns: watch::Sender<Vec<String>>,
 }
 
 impl fmt::Debug for JwtVerifier {
@@ -52,18 +54,27 @@ impl fmt::Debug for JwtVerifier {
 }
 
 impl JwtVerifier {
-    /// For a native cluster. The file is read again for as long as the result is in use.
+    /// For a native cluster. The files are read again for as long as the result is in use.
+    ///
+    /// A member, which has run before, does without the keys of a bad file: its cluster may need it for a quorum.
     ///
     /// # Errors
-    /// If the file has no usable key, and is not an empty JWKS.
-    pub fn open(file: &Path, issuer: Issuer) -> Result<Arc<Self>, String> {
-        let content = key_file::read(file).map_err(in_file(file))?;
-        let keys = usable_keys(file, &content).map_err(in_file(file))?;
-        let verifier = Self::new(Rules::Native(issuer), keys);
+    /// If the node is no member yet, and a file cannot be used.
+    pub fn open(issuers: &[JwtIssuer], is_member: bool) -> Result<Arc<Self>, String> {
+        let files: Vec<_> = issuers.iter().map(|issuer| WatchedFile::open(&issuer.keys)).collect();
+        if let Some(flaw) = files.iter().find_map(WatchedFile::flaw).filter(|_| !is_member) {
+            return Err(flaw);
+        }
+        files.iter().filter_map(WatchedFile::concern).for_each(|concern| log::warn!("{concern}"));
+
+        let labels: Vec<_> = issuers.iter().filter_map(|issuer| issuer.label.clone()).collect();
+        let rules =
+            issuers.iter().map(|issuer| Rules::Native { issuer: issuer.clone(), labels: labels.clone() });
+        let verifier = Self::new(rules.collect(), Vec::new());
+        verifier.trust(&files);
         let owner = Arc::downgrade(&verifier);
-        let file = file.to_owned();
         let started =
-            thread::Builder::new().name("jwt-keys".into()).spawn(move || follow_file(&owner, file, content));
+            thread::Builder::new().name("jwt-keys".into()).spawn(move || follow_files(&owner, files));
         started.map(|_| verifier).map_err(|error| format!("cannot start a thread: {error}"))
     }
 
@@ -72,15 +83,15 @@ impl JwtVerifier {
     /// # Errors
     /// If the method or the key cannot be used.
     pub fn of_etcd(EtcdKey { method, public, private }: EtcdKey<'_>) -> Result<Arc<Self>, String> {
-        let algorithm: Algorithm =
-            method.parse().map_err(|_| format!("the sign-method {method:?} is not supported"))?;
+        let algorithm =
+            Algorithm::named(method).ok_or_else(|| format!("the sign-method {method:?} is not supported"))?;
         let load = |file: Option<&Path>, parse: fn(&[u8]) -> Result<Key, String>| {
             let file = file.ok_or_else(|| format!("it names no key for {method}"))?;
             key_file::read(file)
                 .and_then(|content| parse(&content)?.with_algorithm(algorithm))
-                .map_err(in_file(file))
+                .map_err(|reason| format!("{}: {reason}", file.display()))
         };
-        let key = if algorithm.family() == AlgorithmFamily::Hmac {
+        let key = if algorithm.is_hmac() {
             load(private, Key::of_secret)
         } else if public.is_some() {
             load(public, |content| {
@@ -89,15 +100,19 @@ impl JwtVerifier {
         } else {
             load(private, key_file::public_half)
         };
-        Ok(Self::new(Rules::Etcd, vec![key?]))
+        Ok(Self::new(vec![Rules::Etcd], vec![vec![key?]]))
     }
 
-    fn new(rules: Rules, keys: Vec<Key>) -> Arc<Self> {
-        signatures::install();
-        Arc::new(Self { rules, current: TrustedKeys::new(keys).into() })
+    fn new(rules: Vec<Rules>, keys: Vec<Vec<Key>>) -> Arc<Self> {
+        Arc::new(Self { rules, current: TrustedKeys::new(keys).into(), concerns: watch::Sender::default() })
     }
 
-    /// Returns the user whom the token names. Only the log gets the reason of a refusal.
+    /// The channel has a sentence for each key file that cannot be used.
+    pub fn concerns(&self) -> watch::Receiver<Vec<String>> {
+        self.concerns.subscribe()
+    }
+
+    /// Returns the user whom the token names. The holder learns only of a wrong size, and the log gets the other reasons.
     pub(crate) async fn look_up(
         &self,
         token: &str,
@@ -105,6 +120,13 @@ impl JwtVerifier {
         check: TokenCheck,
         deadline: Instant,
     ) -> Result<Principal, Denied> {
+        if token.len() > JWT_BYTES_MAX {
+            log::warn!("refused a JWT: it has more than {JWT_BYTES_MAX} bytes");
+            return Err(Denied::OversizedJwt(format!(
+                "the token is too large: it has {} bytes, but the limit is {JWT_BYTES_MAX}: ask its issuer for fewer claims",
+                token.len()
+            )));
+        }
         let Claims { user, .. } = self.verify(token, unix_ms()).map_err(refused)?;
         match tokens::authenticate_name(worker, &user, check, deadline).await.map_err(Denied::Unchecked)? {
             Some(found @ Principal::User(_)) => Ok(found),
@@ -117,13 +139,10 @@ impl JwtVerifier {
     /// etcd refuses reads with a future revision, but not writes. Such a token would outlive later changes, so here it can do neither.
     pub(crate) fn is_outdated(&self, token: &str, worker: &WorkerHandle) -> bool {
         let is_current = |claims: Claims| claims.revision == Some(users::known(worker).etcd_revision());
-        matches!(self.rules, Rules::Etcd) && !self.verify(token, unix_ms()).is_ok_and(is_current)
+        matches!(self.rules[..], [Rules::Etcd]) && !self.verify(token, unix_ms()).is_ok_and(is_current)
     }
 
     fn verify(&self, token: &str, now_ms: u64) -> Result<Claims, Refusal> {
-        if token.len() > JWT_BYTES_MAX {
-            return Err(Refusal::Oversized);
-        }
         let trusted = self.current.read().clone();
         let hash = token_hash(token);
         let known = trusted.results.lock().get(&hash).cloned();
@@ -134,73 +153,60 @@ impl JwtVerifier {
         })?;
         claims.check_time(now_ms).map(|()| claims)
     }
+
+    fn trust(&self, files: &[WatchedFile]) {
+        assert_eq!(files.len(), self.rules.len(), "each issuer has one file");
+        let trusted = TrustedKeys::new(files.iter().map(|file| file.keys.clone()).collect());
+        *self.current.write() = trusted;
+        self.concerns.send_replace(files.iter().filter_map(WatchedFile::concern).collect());
+    }
 }
 
 struct TrustedKeys {
-    keys: Vec<Key>,
+    /// The keys of each issuer, in the order of the rules.
+    keys: Vec<Vec<Key>>,
     results: Mutex<LruCache<TokenHash, Result<Claims, Refusal>>>,
 }
 
 impl TrustedKeys {
-    fn new(keys: Vec<Key>) -> Arc<Self> {
+    fn new(keys: Vec<Vec<Key>>) -> Arc<Self> {
         Arc::new(Self { keys, results: LruCache::sparse(RESULTS_MAX).into() })
     }
 
-    fn decode(&self, token: &str, rules: &Rules) -> Result<Claims, Refusal> {
-        let named_id = decode_header(token).map_err(|_| Refusal::Malformed)?.kid;
-        for key in self.keys.iter().filter(|key| key.id.is_none() || named_id.is_none() || key.id == named_id)
-        {
-            // The library checks the header and the signature. Its checks of the claims would read the clock.
-            let mut validation = Validation::new(key.algorithm);
-            validation.required_spec_claims.clear();
-            validation.validate_exp = false;
-            validation.validate_aud = false;
-            match decode(token, &key.material, &validation).map_err(|error| error.into_kind()) {
-                Ok(decoded) => return Claims::read(&decoded.claims, rules),
-                Err(ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm) => {}
-                Err(_) => return Err(Refusal::Malformed),
-            }
+    fn decode(&self, token: &str, rules: &[Rules]) -> Result<Claims, Refusal> {
+        let token = Token::parse(token).ok_or(Refusal::Malformed)?;
+        // Several issuers may have the same name, as Kubernetes clusters do by default.
+        let issuers: Vec<_> =
+            rules.iter().zip(&self.keys).filter(|(rules, _)| rules.apply_to(&token)).collect();
+        if issuers.is_empty() {
+            return Err(Refusal::Issuer);
         }
-        Err(Refusal::UnknownKey)
+        let has_id =
+            |key: &Key| key.id.as_deref().zip(token.key_id()).is_none_or(|(own, named)| own == named);
+        let keys = issuers.into_iter().flat_map(|(rules, keys)| keys.iter().map(move |key| (rules, key)));
+        let (suitable, others): (Vec<_>, Vec<_>) =
+            keys.filter(|(_, key)| has_id(key)).partition(|(_, key)| key.algorithm == token.algorithm);
+        if suitable.is_empty() && !others.is_empty() {
+            return Err(Refusal::Algorithm(token.algorithm));
+        }
+        let signer =
+            suitable.iter().find(|(_, key)| key.verifies(token.message.as_bytes(), &token.signature));
+        let (rules, _) = signer.ok_or(Refusal::UnknownKey)?;
+        rules.read(&token)
     }
 }
 
-/// Replaces the keys whenever the content of the file changes. The file may be missing or incomplete while it is replaced.
-fn follow_file(owner: &Weak<JwtVerifier>, file: PathBuf, first_content: Vec<u8>) {
-    let mut last = Ok(first_content);
+/// Replaces the keys whenever the content of a file changes.
+fn follow_files(owner: &Weak<JwtVerifier>, mut files: Vec<WatchedFile>) {
     loop {
         thread::sleep(RELOAD_INTERVAL);
         let Some(verifier) = owner.upgrade() else { return };
-        let content = key_file::read(&file);
-        if content == last {
-            continue;
-        }
-        last = content.clone();
-        match content.and_then(|content| usable_keys(&file, &content)) {
-            Ok(keys) => {
-                *verifier.current.write() = TrustedKeys::new(keys);
-                log::info!("{}: the new keys for JWTs are in use", file.display());
+        for index in 0..files.len() {
+            if files[index].reload() {
+                verifier.trust(&files);
             }
-            Err(reason) => log::warn!("{}: {reason}; keeping the previous keys for JWTs", file.display()),
         }
     }
-}
-
-/// A file that has only unusable keys counts as malformed, so that a mistake in it locks nobody out.
-fn usable_keys(file: &Path, content: &[u8]) -> Result<Vec<Key>, String> {
-    let found = key_file::public_keys(content)?;
-    if found.iter().all(Result::is_err) {
-        // This returns the first error, or no keys for an empty JWKS.
-        return found.into_iter().collect();
-    }
-    let keep = |(number, key): (usize, Result<Key, String>)| {
-        key.inspect_err(|reason| log::warn!("{}: key {number} is ignored: {reason}", file.display())).ok()
-    };
-    Ok((1..).zip(found).filter_map(keep).collect())
-}
-
-fn in_file(file: &Path) -> impl Fn(String) -> String + '_ {
-    move |reason| format!("{}: {reason}", file.display())
 }
 
 fn refused(reason: Refusal) -> Denied {
@@ -217,22 +223,36 @@ mod tests {
     use super::*;
 
     fn verifier() -> Arc<JwtVerifier> {
-        JwtVerifier::new(Rules::Etcd, vec![Key::of_secret(b"secret").expect("not empty")])
+        JwtVerifier::new(vec![Rules::Etcd], vec![vec![Key::of_secret(b"secret").expect("not empty")]])
+    }
+
+    fn token_with(times: &str) -> String {
+        let claims = format!(r#"{{"username":"ada","revision":1,{times}}}"#);
+        let message =
+            [r#"{"alg":"HS256"}"#, &claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"secret"), message.as_bytes());
+        format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
     }
 
     #[test]
     fn a_repeated_token_has_its_times_checked_but_not_its_signature() {
-        let parts = [r#"{"alg":"HS256"}"#, r#"{"username":"ada","revision":1,"nbf":1,"exp":2.5}"#];
-        let message = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
-        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"secret"), message.as_bytes());
-        let token = format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
+        let token = token_with(r#""nbf":1,"exp":3"#);
         let verifier = verifier();
         assert_eq!(verifier.verify(&token, 999), Err(Refusal::Early));
 
         // Without a key, no further check of the signature could succeed.
         Arc::get_mut(&mut verifier.current.write()).expect("not shared").keys.clear();
-        let refusals = [1_000, 2_499, 2_500].map(|now_ms| verifier.verify(&token, now_ms).err());
+        let refusals = [1_000, 2_999, 3_000].map(|now_ms| verifier.verify(&token, now_ms).err());
         assert_eq!(refusals, [None, None, Some(Refusal::Expired)]);
+    }
+
+    #[test]
+    fn the_times_of_etcd_are_whole_seconds() {
+        for times in [r#""nbf":1.5,"exp":2.5"#, r#""iat":1.5,"exp":2.5"#] {
+            let refusals =
+                [999, 1_000, 1_999, 2_000].map(|now_ms| verifier().verify(&token_with(times), now_ms).err());
+            assert_eq!(refusals, [Some(Refusal::Early), None, None, Some(Refusal::Expired)], "{times}");
+        }
     }
 
     #[test]

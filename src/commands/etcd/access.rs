@@ -31,6 +31,15 @@ const IGNORED_GATES: [&str; 9] = [
     "TxnModeWriteWithSharedBuffer",
 ];
 
+/// etcd accepts such JWTs, and VaultDB does not. A rehearsal cannot see whether any client has one.
+pub const JWT_DIFFERENCES: [&str; 5] = [
+    "a JWT of more than 16 KiB is refused",
+    "a JWT needs exactly the revision of `etcdctl auth status`, also for writes and leases",
+    "a JWT is refused if its `exp` is 0, if its `iat` is in the future or no number, or if one of its times exceeds 9e18",
+    "a JWT is refused if its JSON is not valid Unicode, or is nested 128 levels deep",
+    "a JWT that expires ends its streams",
+];
+
 /// Adds the flag to `unmet` if its JWTs cannot be verified.
 pub fn token_rules(flags: &Flags, unmet: &mut Vec<Failure>) -> Result<TokenRules, Failure> {
     let options = flags.list("auth-token");
@@ -41,7 +50,12 @@ pub fn token_rules(flags: &Flags, unmet: &mut Vec<Failure>) -> Result<TokenRules
     match options.first().map_or("simple", String::as_str) {
         "simple" => {
             let ttl = flags.number("auth-token-ttl")?.map_or(SessionTtl::DEFAULT, Duration::from_secs);
-            Ok(TokenRules { session_ttl: SessionTtl::AfterLastUse(ttl), jwt: None, refuses_passwords: false })
+            Ok(TokenRules {
+                session_ttl: SessionTtl::AfterLastUse(ttl),
+                jwt: None,
+                concern: None,
+                refuses_passwords: false,
+            })
         }
         "jwt" => {
             let ttl = option("ttl").map_or(Ok(SessionTtl::DEFAULT), parse_duration);
@@ -56,8 +70,11 @@ pub fn token_rules(flags: &Flags, unmet: &mut Vec<Failure>) -> Result<TokenRules
                 let advice = "use another key, or `simple` if all clients have passwords or certificates";
                 unmet.push(invalid("auth-token", format!("no JWT would be accepted: {reason}; {advice}")));
             }
+            let concern = jwt.as_ref().err().map(|reason| {
+                format!("flag --auth-token: {reason}; refusing all JWTs until you correct that and restart the member")
+            });
             let refuses_passwords = key.public.is_some() && key.private.is_none();
-            Ok(TokenRules { session_ttl, jwt: jwt.ok(), refuses_passwords })
+            Ok(TokenRules { session_ttl, jwt: jwt.ok(), concern, refuses_passwords })
         }
         other => Err(invalid("auth-token", format!("\"{other}\" is not simple or jwt"))),
     }

@@ -30,6 +30,8 @@ pub(crate) struct Observation<'a> {
     pub secrets: Option<&'a ClusterSecrets>,
     /// Of the operator's certificate.
     pub expiry: Option<Expiry>,
+    /// `None` if the node watches no files with keys for JWTs.
+    pub jwt_concerns: Option<Vec<String>>,
     /// `None` if the node cannot follow.
     pub follow: Option<&'a FollowStatus>,
     pub backup: &'a BackupProgress,

@@ -1,6 +1,7 @@
-//! Checks that no cluster secret can be guessed, and that the operator's certificate is not about to expire.
+//! Checks that no cluster secret can be guessed, that the operator's certificate is not about to expire, and that the keys for JWTs
+//! can be used.
 //!
-//! Neither fails the node: all nodes would fail at once.
+//! None of these fails the node: all nodes would fail at once.
 
 use std::time::Duration;
 
@@ -18,11 +19,15 @@ pub(super) struct Security {
 
 impl Check for Security {
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
-        let secrets = observed.secrets?;
-        let secret = self.secret_concern.get_or_insert_with(|| secret_concern(secrets)).clone();
+        if observed.secrets.is_none() && observed.jwt_concerns.is_none() {
+            return None;
+        }
+        let secret =
+            self.secret_concern.get_or_insert_with(|| observed.secrets.and_then(secret_concern)).clone();
         let certificate =
             observed.expiry.and_then(|expiry| certificate_concern(expiry, observed.clocks.wall));
-        Some(HealthState::of_reasons(secret.into_iter().chain(certificate)))
+        let key_files = observed.jwt_concerns.iter().flatten().cloned();
+        Some(HealthState::of_reasons(secret.into_iter().chain(certificate).chain(key_files)))
     }
 }
 

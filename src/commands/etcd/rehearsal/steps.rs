@@ -23,7 +23,7 @@ use super::snapshot::{self, Snapshot};
 use super::{machine, peers};
 use crate::cluster_settings::local_settings;
 use crate::commands::block_on::block_on;
-use crate::commands::etcd::access::source_ip;
+use crate::commands::etcd::access::{source_ip, JWT_DIFFERENCES};
 use crate::commands::etcd::data_dir::{content_of_etcd, own_content, Content};
 use crate::commands::etcd::membership::{advertised, place_node, Place};
 use crate::commands::etcd::ports::etcd_setup;
@@ -164,6 +164,9 @@ impl Rehearsal {
         setup.unmet_flags.iter().for_each(|unmet| report.refused(unmet));
         if setup.unmet_flags.is_empty() {
             report.passed("flags, and the files that they name");
+        }
+        if setup.tokens.jwt.is_some() {
+            JWT_DIFFERENCES.iter().for_each(|text| report.different(text));
         }
         // This is the only certificate of a client that the rehearsal sees.
         let given = args.access.credentials().ok().and_then(|given| given.cert);
