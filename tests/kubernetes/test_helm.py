@@ -35,7 +35,10 @@ EVERY_OPTION = {
     "extraVolumes": [{"name": "more", "emptyDir": {}}], "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
     "service": {"type": "NodePort", "annotations": {"team": "storage"}}, "networkPolicy": {"enabled": False}, "ipv6": True,
     "replicas": 5, "existingSecret": "own", "clientCertificates": {"caSecret": "clients", "grantAll": True},
-    "jwt": {"keysConfigMap": "keys", "issuer": "https://issuer.example", "audience": "store", "userClaim": "email"},
+    "jwt": {
+        "keysConfigMap": "keys", "issuer": "https://issuer.example", "audience": "store", "userClaim": "email",
+        "otherIssuers": [{"label": "east", "keysConfigMap": "east-keys", "issuer": ["https://old.example", "https://new.example"]}],
+    },
     "backup": {"to": "s3://backups/shop", "secret": "s3", "recipients": [RECIPIENT]},
     "cpu": 1, "memory": "1.5Gi", "storage": {"size": "100G", "className": "fast"},
     "spreadOverHosts": "ScheduleAnyway", "nodeSelector": {"disk": "ssd"}, "tolerations": objects.TOLERATE_ALL,
@@ -99,6 +102,18 @@ def test_the_manifest_equals_the_defaults_of_the_chart():
 def test_a_wrong_value_is_refused_by_name(value, named):
     done = programs.run(HELM, "template", "vaultdb", CHART, f"--set={value}")
     assert done.returncode != 0 and named in done.stderr
+
+
+def test_each_issuer_gets_its_names_and_a_volume_that_may_be_missing(every_option: str) -> None:
+    rendered = programs.output(HELM, "template", "vaultdb", CHART, every_option, "--set=jwt.issuer={old,new}")
+    pod = by_kind_and_name(rendered)["StatefulSet", "vaultdb"]["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+    names = "issuer=https://old.example,issuer=https://new.example"
+    east = f"--jwt-other-issuer=label=east,keys=/etc/vaultdb-jwt-east/keys,{names},audience=vaultdb,user_claim=sub"
+    assert {"--jwt-issuer=old", "--jwt-issuer=new", east} <= set(container["args"])
+    optional = {volume["name"]: volume["configMap"]["name"] for volume in pod["volumes"] if volume.get("configMap", {}).get("optional")}
+    mounted = {mount["mountPath"]: optional[mount["name"]] for mount in container["volumeMounts"] if mount["name"] in optional}
+    assert mounted == {"/etc/vaultdb-jwt": "keys", "/etc/vaultdb-jwt-east": "east-keys"}
 
 
 def test_the_chart_knows_every_setting():
@@ -208,7 +223,7 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
     (tmp_path / "cluster-secret").write_text(base64.b64encode(os.urandom(32)).decode())
     local = {
         "$(POD).$(DOMAIN)": "localhost", "$(POD)": "vaultdb-0", "$(DOMAIN)": "localhost", "$(NAMESPACE)": "options",
-        "/etc/vaultdb-jwt/keys": certificates.file("server.pem"),
+        "/etc/vaultdb-jwt/keys": certificates.file("server.pem"), "/etc/vaultdb-jwt-east/keys": certificates.file("client.pem"),
         "/etc/vaultdb-clients/ca.crt": certificates.file("ca.pem"), "/etc/vaultdb": str(tmp_path), "/data": str(tmp_path),
     }
     variables = {each["name"]: pages.replace(each["value"], local) for each in container["env"] if each["name"].startswith("VAULTDB_")}

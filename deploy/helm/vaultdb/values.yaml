@@ -38,11 +38,14 @@ clientCertificates:
 jwt:
   # The name of a ConfigMap with the key `keys`: the issuer's public keys, as JWKS or PEM. A change needs no restart. Empty: off.
   keysConfigMap: ""
-  # `kubectl get --raw /.well-known/openid-configuration` shows it.
+  # `kubectl get --raw /.well-known/openid-configuration` shows it. While the issuer changes its name, give a list with both.
   issuer: ""
   audience: vaultdb
   # The claim that names the user.
   userClaim: sub
+  # Further issuers, each with a label and the four values above. Their users are named LABEL#SUBJECT. For example:
+  # [{label: east, keysConfigMap: vaultdb-jwt-east, issuer: "https://east.example.org"}]
+  otherIssuers: []
 
 # The continuous backup (docs/operate/backup.md). `settings` takes backup_interval and backup_retention.
 backup:

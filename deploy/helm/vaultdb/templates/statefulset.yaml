@@ -134,9 +134,16 @@ spec:
             {{- end }}
             {{- if $jwt.keysConfigMap }}
             - --jwt-keys=/etc/vaultdb-jwt/keys
-            - {{ printf "--jwt-issuer=%s" $jwt.issuer | quote }}
+            {{- range toStrings $jwt.issuer }}
+            - {{ printf "--jwt-issuer=%s" . | quote }}
+            {{- end }}
             - {{ printf "--jwt-audience=%s" ($jwt.audience | default "vaultdb") | quote }}
             - {{ printf "--jwt-user-claim=%s" ($jwt.userClaim | default "sub") | quote }}
+            {{- end }}
+            {{- range $jwt.otherIssuers }}
+            {{- $keys := printf "label=%s,keys=/etc/vaultdb-jwt-%s/keys" .label .label }}
+            {{- $claims := printf "audience=%s,user_claim=%s" (.audience | default "vaultdb") (.userClaim | default "sub") }}
+            - {{ printf "--jwt-other-issuer=%s,issuer=%s,%s" $keys (toStrings .issuer | join ",issuer=") $claims | quote }}
             {{- end }}
             {{- with .Values.backup.to }}
             - {{ printf "--backup-to=%s" . | quote }}
@@ -231,6 +238,9 @@ spec:
             {{- if $jwt.keysConfigMap }}
             - {name: jwt-keys, mountPath: /etc/vaultdb-jwt, readOnly: true}
             {{- end }}
+            {{- range $number, $issuer := $jwt.otherIssuers }}
+            - {name: jwt-keys-{{ $number }}, mountPath: /etc/vaultdb-jwt-{{ $issuer.label }}, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -249,9 +259,14 @@ spec:
         - name: restore
           secret: {secretName: {{ quote . }}, defaultMode: 0440}
         {{- end }}
+        {{- /* The keys for JWTs are optional, so that a missing ConfigMap keeps no member from its cluster. */}}
         {{- with $jwt.keysConfigMap }}
         - name: jwt-keys
-          configMap: {name: {{ quote . }}, items: [{key: keys, path: keys}]}
+          configMap: {name: {{ quote . }}, items: [{key: keys, path: keys}], optional: true}
+        {{- end }}
+        {{- range $number, $issuer := $jwt.otherIssuers }}
+        - name: jwt-keys-{{ $number }}
+          configMap: {name: {{ quote $issuer.keysConfigMap }}, items: [{key: keys, path: keys}], optional: true}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
