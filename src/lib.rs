@@ -11,7 +11,7 @@
 //! - `memory.rs` finds the memory budget, which `config/src/memory.rs` divides (ADR 28). A share decides whether a request waits or is
 //!   refused, never what a log entry does.
 //! - `commands/saved/` reads keys from a backup, and undoes from it with ordinary transactions.
-//! - `commands/programs/supervisor.rs` runs the programs of `run`, `lock` and `watch`.
+//! - `commands/programs/supervisor.rs` runs the programs of `run`, `lock` and `watch`, and `stopping.rs` decides how they end.
 //! - `commands/etcd/` translates etcd's flags for etcd mode (ADR 48).
 
 mod cluster_settings;
@@ -45,6 +45,7 @@ use rustix::fs::Mode;
 
 /// Runs the command that the arguments of the process name, and exits with its code.
 pub fn run() {
+    commands::signals::unblock_all();
     if commands::programs::watchdog::serve() {
         return;
     }

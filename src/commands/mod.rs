@@ -25,7 +25,7 @@ pub mod programs;
 mod progress;
 mod restore;
 mod saved;
-mod signals;
+pub mod signals;
 mod target;
 
 pub use command::Command;

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use std::{fs, io};
 
+use nix::sys::signal::SigSet;
 use rustix::process::{getpid, Signal};
 use tokio::signal::unix::{self, SignalKind};
 
@@ -13,6 +14,12 @@ use tokio::signal::unix::{self, SignalKind};
 pub const EXIT_SIGNALLED: i32 = 128;
 
 static ARE_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| AtomicBool::new(true).into());
+
+/// A parent that uses sigwait(3) or signalfd(2) passes its blocked signals on, and no handler would ever see them.
+/// Threads and programs inherit the mask, so this must run before any of them starts.
+pub fn unblock_all() {
+    SigSet::empty().thread_set_mask().expect("the empty mask is valid");
+}
 
 /// The first process of a container gets only the signals that it catches. This lets them end it like any other process.
 pub fn obey_as_first_process() -> io::Result<()> {

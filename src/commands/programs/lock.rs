@@ -9,6 +9,7 @@ use std::process;
 use std::time::Duration;
 
 use clap::Args;
+use tokio::task::{spawn_blocking, JoinHandle};
 use tokio::time::{sleep, sleep_until, timeout_at, Instant};
 use vaultdb_client::{Cluster, Expiry, Lock, RequestError, WatchOptions};
 use vaultdb_kv::units::parse_duration;
@@ -17,7 +18,8 @@ use vaultdb_kv::Key;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
 use crate::commands::output::{remark, show_key};
-use crate::commands::programs::supervisor::{exit_with, to_command, Supervisor};
+use crate::commands::programs::stopping::{Policy, Stop};
+use crate::commands::programs::supervisor::{exit_with, to_command, Outcome, Supervisor};
 use crate::failure::{Failure, EXIT_NOT_FOUND};
 
 /// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.
@@ -120,34 +122,40 @@ struct Holder<'a> {
 impl Holder<'_> {
     async fn run_command(&self) -> Result<(), Failure> {
         // From here on, a signal releases the lock instead of leaving it to its TTL.
-        let mut supervisor = Supervisor::new(self.args.grace)?;
+        let mut supervisor = Supervisor::new(Policy::Job { grace: self.args.grace })?;
         // Nothing tells how old the answer to the lock request is.
-        supervisor.between_runs(async { self.renew().await.map_err(|reason| self.lost(&reason)) }).await?;
+        if let Err(reason) = supervisor.between_runs(async { Ok(self.renew().await) }).await? {
+            remark(&self.describe_loss(&reason));
+            return Err(Failure::Exit(EXIT_LOST));
+        }
         let mut command = to_command(&self.args.command);
         // Not `VAULTDB_…`: those variables are settings.
         command.env("VAULT_FENCE", self.lock.fence.to_string());
-        let mut program =
-            supervisor.start(&mut command, None, "VAULT_LEASE", &self.lock.lease.to_string())?;
-        // The lock is renewed until the last process has ended.
-        let finish = async {
-            let code = program.wait().await;
-            program.stop().await;
-            code
-        };
+        let program = supervisor.start(&mut command, None, "VAULT_LEASE", &self.lock.lease.to_string())?;
+        match program.supervise(self.hold()).await {
+            Outcome::Exited(code) => exit_with(code),
+            Outcome::Interrupted(report) => {
+                let _ = report.await;
+                Err(Failure::Exit(EXIT_LOST))
+            }
+        }
+    }
+
+    /// Renews the lock until it is lost. Returns how the command must stop, and the task that reports the loss.
+    async fn hold(&self) -> (Stop, JoinHandle<()>) {
         let reason = tokio::select! {
-            // After a suspension, the command may have ended without the lock.
             biased;
             reason = self.keep_renewing() => reason,
             reason = self.key_lost() => reason,
-            code = finish => return exit_with(code),
         };
-        program.stop_within(STOP_TIME_MAX.min(self.time(KILL_AT) - Instant::now())).await;
-        Err(self.lost(&reason))
+        let deadline = self.time(KILL_AT).min(Instant::now() + STOP_TIME_MAX);
+        // The report cannot wait for the job of another user to end, and the signals cannot wait for a full pipe.
+        let loss = self.describe_loss(&reason);
+        (Stop::By(deadline), spawn_blocking(move || remark(&loss)))
     }
 
-    fn lost(&self, reason: &str) -> Failure {
-        remark(&format!("lost the lock {}: {reason}", show_key(self.args.name.as_bytes())));
-        Failure::Exit(EXIT_LOST)
+    fn describe_loss(&self, reason: &str) -> String {
+        format!("lost the lock {}: {reason}", show_key(self.args.name.as_bytes()))
     }
 
     fn time(&self, share: f64) -> Instant {

@@ -5,6 +5,7 @@ pub mod lock;
 pub mod outage;
 mod processes;
 pub mod run;
+mod stopping;
 pub mod supervisor;
 pub mod variables;
 pub mod watch;

@@ -6,7 +6,17 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 
-use rustix::process::{kill_process_group, Pid, Signal};
+use rustix::io::Errno;
+use rustix::process::{kill_process_group, test_kill_process, test_kill_process_group, Pid, Signal};
+
+/// What is left of a program. The worst case among its processes counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Survivors {
+    None,
+    Reachable,
+    /// A process exists that this one may not signal, because it belongs to another user.
+    Unreachable,
+}
 
 /// The ids are 0 for what is outside the namespace of this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,19 +47,23 @@ impl Process {
     }
 }
 
-/// Returns the groups of the chosen processes and of all their descendants. The group of this process is never among them.
-pub fn groups_below(is_chosen: impl Fn(&Process) -> bool) -> HashSet<Pid> {
+/// Returns the processes of this session, except those in the group of this process.
+fn in_other_groups() -> Vec<Process> {
     // The `/proc` of another namespace has other ids, and signals would go to the wrong processes.
     let own =
         Process::read(Path::new("/proc/self")).filter(|own| own.id.cast_unsigned() == std::process::id());
-    let Some(own) = own else { return HashSet::new() };
+    let Some(own) = own else { return Vec::new() };
     let all = fs::read_dir("/proc")
         .into_iter()
         .flatten()
         .flatten()
         .filter_map(|entry| Process::read(&entry.path()));
-    let candidates = all.filter(|process| process.session == own.session && process.group != own.group);
-    let (mut found, mut others): (Vec<_>, Vec<_>) = candidates.partition(is_chosen);
+    all.filter(|process| process.session == own.session && process.group != own.group).collect()
+}
+
+/// Returns the groups of the chosen processes and of all their descendants. The group of this process is never among them.
+pub fn groups_below(is_chosen: impl Fn(&Process) -> bool) -> HashSet<Pid> {
+    let (mut found, mut others): (Vec<_>, Vec<_>) = in_other_groups().into_iter().partition(is_chosen);
     let mut groups = HashSet::new();
     while let Some(parent) = found.pop() {
         groups.extend(to_group(parent.group));
@@ -61,6 +75,20 @@ pub fn groups_below(is_chosen: impl Fn(&Process) -> bool) -> HashSet<Pid> {
 /// A signal to the group 1 would go to all processes.
 pub fn to_group(id: i32) -> Option<Pid> {
     (id > 1).then(|| Pid::from_raw(id)).flatten()
+}
+
+pub fn survivors(groups: &HashSet<Pid>) -> Survivors {
+    // A group accepts a signal if any of its members does, even a zombie. So each member that `/proc` shows is tested, too.
+    let is_member = |process: &Process| to_group(process.group).is_some_and(|group| groups.contains(&group));
+    let members =
+        in_other_groups().into_iter().filter(is_member).filter_map(|member| Pid::from_raw(member.id));
+    let results = members.map(test_kill_process).chain(groups.iter().copied().map(test_kill_process_group));
+    let found = results.map(|result| match result {
+        Ok(()) => Survivors::Reachable,
+        Err(Errno::SRCH) => Survivors::None,
+        Err(_) => Survivors::Unreachable,
+    });
+    found.max().unwrap_or(Survivors::None)
 }
 
 pub fn signal_groups(groups: &HashSet<Pid>, signal: Signal) {

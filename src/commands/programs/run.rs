@@ -17,7 +17,8 @@ use crate::commands::output::{remark, show_key};
 use crate::commands::prefix::{neighbors_warning, warn_and_ask, PrefixArgs};
 use crate::commands::programs::bursts::{Bursts, Watched};
 use crate::commands::programs::outage::RetryPolicy;
-use crate::commands::programs::supervisor::{exit_with, not_started, to_command, Supervisor};
+use crate::commands::programs::stopping::{Policy, Stop};
+use crate::commands::programs::supervisor::{exit_with, not_started, to_command, Outcome, Supervisor};
 use crate::commands::programs::variables::{VariableArgs, Variables};
 use crate::failure::Failure;
 
@@ -82,22 +83,16 @@ impl RunArgs {
             Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), retry_policy, splay)
                 .await?;
         let mut variables = self.read_first(cluster, prefix).await?;
-        let mut supervisor = Supervisor::new(self.grace)?;
+        let mut supervisor = Supervisor::new(Policy::Job { grace: self.grace })?;
         loop {
-            let mut program =
+            let program =
                 supervisor.start_run(to_command(&self.command).envs(environment(&variables)), None)?;
-            let changed = tokio::select! {
-                biased;
-                code = program.wait() => {
-                    program.stop().await;
-                    return exit_with(code);
-                }
-                changed = self.read_changed(cluster, prefix, &mut bursts, &variables) => changed,
+            let change =
+                async { (Stop::Graceful, self.read_changed(cluster, prefix, &mut bursts, &variables).await) };
+            variables = match program.supervise(change).await {
+                Outcome::Exited(code) => return exit_with(code),
+                Outcome::Interrupted(changed) => changed?,
             };
-            program.stop().await;
-            drop(program);
-            supervisor.check_stop()?;
-            variables = changed?;
             remark(&format!("the keys have changed: starting {} again", self.command[0].display()));
         }
     }

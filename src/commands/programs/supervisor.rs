@@ -1,64 +1,48 @@
-//! Runs another program in a process group of its own, passes signals on to it, and stops it with all its descendants.
+//! Runs another program in a process group of its own, and carries out what `stopping.rs` decides about its processes.
 //!
-//! Invariant: unless the program is released, none of its processes outlives this one, even if this one is killed.
+//! Invariant: until its run is over, none of the program's processes outlives this one, even if this one is killed.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
+use std::future::Future;
 use std::io::{self, IsTerminal, PipeReader};
 use std::os::unix::process::CommandExt;
+use std::pin::pin;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{self, kill_process, test_kill_process_group, Pid, Signal, WaitOptions};
-use tokio::time::{timeout, timeout_at, Instant};
+use rustix::process::{self, kill_process, Pid, Signal, WaitOptions};
+use tokio::time::{sleep_until, Instant};
 use vaultdb_kv::unix_ms;
 
 use crate::commands::output::remark;
-use crate::commands::programs::processes::{groups_below, signal_groups, to_group};
+use crate::commands::programs::processes::{groups_below, signal_groups, survivors, to_group};
+use crate::commands::programs::stopping::{Action, Event, Policy, Stop, Stopping, RELOAD_SIGNALS};
 use crate::commands::programs::watchdog::Watchdog;
 use crate::commands::signals::{Signals, EXIT_SIGNALLED};
 use crate::failure::Failure;
 
-/// These go to all processes, since a start script would not pass them on.
-const STOP_SIGNALS: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::TERM];
-/// These go to the program alone. A server reloads its workers itself, and they would die of the signal.
-const RELOAD_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::WINCH];
-pub const GRACE_DEFAULT: Duration = Duration::from_secs(10);
-/// A process that waits for a broken disk survives SIGKILL.
-const KILL_WAIT_MAX: Duration = Duration::from_secs(10);
-/// No signal tells of the end of a process that is not a child.
-const GROUP_POLL: Duration = Duration::from_millis(20);
 const EXIT_NOT_STARTED: i32 = 127;
 
 /// From its creation on, no signal has its default effect, and every child that exits is reaped.
 pub struct Supervisor {
     signals: Signals,
-    /// The first of the [`STOP_SIGNALS`] that has come.
+    policy: Policy,
+    /// The first signal that has asked this process to end.
     stop: Option<Signal>,
-    /// Whether SIGHUP counts as one of them, apart from where it is sent.
-    ends_at_hangup: bool,
-    grace: Option<Duration>,
-    /// When SIGKILL is to follow the signal in `stop`.
-    kill_at: Option<Instant>,
 }
 
 impl Supervisor {
-    /// `grace` is the time between a request to end and SIGKILL. Without it, whoever sends a signal to this process decides how long
-    /// the program may take, and the supervisor's own requests have [`GRACE_DEFAULT`].
-    pub fn new(grace: Option<Duration>) -> Result<Self, Failure> {
+    pub fn new(policy: Policy) -> Result<Self, Failure> {
         // Orphans would otherwise go to a first process that may never reap them, and could not be found as descendants.
         #[cfg(target_os = "linux")]
         let _ = process::set_child_subreaper(Some(process::getpid()));
+        // If SIGCHLD stayed ignored, exit codes would be lost. If SIGTERM did, the program would inherit that, and could only be killed.
         // Ctrl-Z is caught and dropped: it would suspend only this process.
-        let signals =
-            Signals::catch(STOP_SIGNALS.into_iter().chain(RELOAD_SIGNALS), [Signal::CHILD, Signal::TSTP]);
+        let always = [Signal::TERM, Signal::CHILD, Signal::TSTP];
+        let signals = Signals::catch([Signal::INT, Signal::QUIT].into_iter().chain(RELOAD_SIGNALS), always);
         let signals = signals.map_err(|error| Failure::Other(format!("cannot catch signals: {error}")))?;
-        Ok(Self { signals, stop: None, ends_at_hangup: false, grace, kill_at: None })
-    }
-
-    pub fn ending_at_hangup(self) -> Self {
-        Self { ends_at_hangup: true, ..self }
+        Ok(Self { signals, policy, stop: None })
     }
 
     /// Starts one of many runs of a program.
@@ -84,22 +68,28 @@ impl Supervisor {
         let leader =
             spawn(command.env(variable, value), input).map_err(|error| not_started(&name, &error))?;
         watchdog.guard(leader);
-        Ok(Program { supervisor: self, leader, earlier_groups, watchdog, code: None, is_released: false })
+        let stopping = Stopping::new(self.policy);
+        Ok(Program {
+            supervisor: self,
+            stopping,
+            leader,
+            earlier_groups,
+            watchdog,
+            code: None,
+            is_over: false,
+        })
     }
 
-    /// Fails with the exit code of a signal that has asked this process to end.
-    pub fn check_stop(&self) -> Result<(), Failure> {
-        self.stop.map_or(Ok(()), |signal| Err(Failure::Exit(EXIT_SIGNALLED + signal.as_raw())))
-    }
-
-    /// Waits for `work` while no program runs, unless this process is asked to end.
+    /// Waits for `work` while no program runs. Fails with the exit code of a signal that has asked this process to end.
     pub async fn between_runs<T>(
         &mut self,
-        work: impl std::future::Future<Output = Result<T, Failure>>,
+        work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let mut work = std::pin::pin!(work);
+        let mut work = pin!(work);
         loop {
-            self.check_stop()?;
+            if let Some(signal) = self.stop {
+                return Err(Failure::Exit(EXIT_SIGNALLED + signal.as_raw()));
+            }
             reap().for_each(drop);
             tokio::select! {
                 biased;
@@ -111,18 +101,24 @@ impl Supervisor {
 
     async fn next_signal(&mut self) -> Signal {
         let signal = self.signals.next().await;
-        let asks_to_end = STOP_SIGNALS.contains(&signal) || (signal == Signal::HUP && self.ends_at_hangup);
-        if asks_to_end && self.stop.is_none() {
-            self.stop = Some(signal);
-            self.kill_at = self.grace.and_then(|grace| Instant::now().checked_add(grace));
+        if self.policy.ends_at(signal) {
+            self.stop.get_or_insert(signal);
         }
         signal
     }
 }
 
-/// Dropping it kills all its processes.
+pub enum Outcome<T> {
+    /// The program has ended with this code, by itself or after a signal from outside.
+    Exited(i32),
+    /// The command has stopped the program, for this cause.
+    Interrupted(T),
+}
+
+/// Dropping it before its run is over kills all its processes.
 pub struct Program<'s> {
     supervisor: &'s mut Supervisor,
+    stopping: Stopping,
     /// This is also the id of the group.
     leader: Pid,
     /// The groups of the watchdog and of what earlier runs have left behind.
@@ -130,86 +126,56 @@ pub struct Program<'s> {
     watchdog: Watchdog,
     /// The exit code, once the leader is reaped.
     code: Option<i32>,
-    is_released: bool,
+    is_over: bool,
 }
 
 impl Program<'_> {
-    /// Forwards signals until the program itself exits. Returns its exit code.
-    pub async fn wait(&mut self) -> i32 {
-        loop {
-            self.reap();
-            if let Some(code) = self.code {
-                return code;
+    /// Returns when the run is over. Until then, `interruption` may ask for the program to be stopped, and give its cause.
+    pub async fn supervise<T>(mut self, interruption: impl Future<Output = (Stop, T)>) -> Outcome<T> {
+        let mut interruption = pin!(interruption);
+        let mut cause = None;
+        while !self.is_over {
+            let now = Instant::now();
+            let next_poll = self.stopping.next_poll(now);
+            tokio::select! {
+                // After a suspension, the program may have ended without its lock. The loss must be seen before that end.
+                biased;
+                (stop, given) = &mut interruption, if cause.is_none() => {
+                    cause = Some(given);
+                    self.handle(Event::StopRequested(stop));
+                }
+                signal = self.supervisor.next_signal() => match signal {
+                    Signal::CHILD => self.reap(),
+                    signal => self.handle(Event::Signalled(signal)),
+                },
+                () = sleep_until(next_poll.unwrap_or(now)), if next_poll.is_some() => {}
             }
-            self.forward_signal().await;
-        }
-    }
-
-    /// Asks all its processes to end, and kills those that are left after the supervisor's grace. Returns when they are gone.
-    pub async fn stop(&mut self) {
-        self.stop_within(self.supervisor.grace.unwrap_or(GRACE_DEFAULT)).await;
-    }
-
-    pub async fn stop_within(&mut self, grace: Duration) {
-        // If only a start script has died of a signal, the rest has got it, too, and may take a second one as "at once". But the
-        // background jobs of a shell ignore SIGINT.
-        let is_stopping =
-            self.code.is_some() && matches!(self.supervisor.stop, Some(Signal::TERM | Signal::QUIT));
-        if !is_stopping {
-            self.signal_all(Signal::TERM);
-        }
-        if timeout(grace, self.wait_for_all()).await.is_ok() {
-            return;
-        }
-        // The signal is repeated, because a process can begin a new group between the search and the signal.
-        let end = Instant::now() + KILL_WAIT_MAX;
-        while Instant::now() < end {
-            self.signal_all(Signal::KILL);
-            if timeout(GROUP_POLL, self.wait_for_all()).await.is_ok() {
-                return;
+            // Polling after every event keeps a stream of signals from delaying SIGKILL.
+            if self.stopping.next_poll(now).is_some() && !self.is_over {
+                self.handle(Event::Polled(survivors(&self.groups())));
             }
         }
-        remark(&format!(
-            "process {} or one that it has started has not ended after SIGKILL",
-            self.leader.as_raw_nonzero()
-        ));
-    }
-
-    /// Lets the processes go on that the program has left behind, unless this process was asked to end.
-    pub async fn release(mut self) {
-        match self.supervisor.stop {
-            Some(_) => self.stop().await,
-            None => self.is_released = true,
+        match cause {
+            Some(cause) if self.stopping.is_interrupted() => Outcome::Interrupted(cause),
+            // Only a program that is stuck after SIGKILL has no exit code.
+            _ => Outcome::Exited(self.code.unwrap_or(EXIT_SIGNALLED + Signal::KILL.as_raw())),
         }
     }
 
-    async fn wait_for_all(&mut self) {
-        loop {
-            self.reap();
-            if self.code.is_some()
-                && self.groups().into_iter().all(|group| test_kill_process_group(group).is_err())
-            {
-                // The id of the group is free for another one now.
-                self.is_released = true;
-                return;
+    fn handle(&mut self, event: Event) {
+        let id = self.leader.as_raw_nonzero();
+        for action in self.stopping.handle(event, Instant::now()) {
+            match action {
+                Action::SignalProgram(signal) => _ = kill_process(self.leader, signal),
+                Action::SignalAll(signal) => self.signal_all(signal),
+                Action::ReportUnreachable => remark(&format!(
+                    "waiting for process {id} or one that it has started: it belongs to another user, who must stop it"
+                )),
+                Action::ReportStuck => {
+                    remark(&format!("process {id} or one that it has started has not ended after SIGKILL"));
+                }
+                Action::Finish => self.is_over = true,
             }
-            let _ = timeout(GROUP_POLL, self.forward_signal()).await;
-        }
-    }
-
-    async fn forward_signal(&mut self) {
-        let signal = match self.supervisor.kill_at {
-            Some(kill_at) => timeout_at(kill_at, self.supervisor.next_signal()).await,
-            None => Ok(self.supervisor.next_signal().await),
-        };
-        let Ok(signal) = signal else {
-            self.supervisor.kill_at = None;
-            return self.signal_all(Signal::KILL);
-        };
-        if STOP_SIGNALS.contains(&signal) {
-            self.signal_all(signal);
-        } else if RELOAD_SIGNALS.contains(&signal) && self.code.is_none() {
-            let _ = kill_process(self.leader, signal);
         }
     }
 
@@ -229,8 +195,9 @@ impl Program<'_> {
     fn reap(&mut self) {
         for (child, code) in reap() {
             self.watchdog.note_reaped(child);
-            if child == self.leader {
-                self.code.get_or_insert(code);
+            if child == self.leader && self.code.is_none() {
+                self.code = Some(code);
+                self.handle(Event::Exited);
             }
         }
     }
@@ -238,7 +205,7 @@ impl Program<'_> {
 
 impl Drop for Program<'_> {
     fn drop(&mut self) {
-        if !self.is_released {
+        if !self.is_over {
             self.signal_all(Signal::KILL);
         }
     }

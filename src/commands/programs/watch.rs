@@ -1,6 +1,8 @@
 //! `vaultdb watch`: prints changes, or runs a command after them, until it is interrupted.
 
+use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
+use std::future::pending;
 use std::io::{self, PipeReader, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
@@ -16,7 +18,8 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{is_terminal, print_part, remark, show_key, to_json, Output};
 use crate::commands::prefix::PrefixArgs;
 use crate::commands::programs::bursts::{watch_ended, Burst, Bursts, Watched};
-use crate::commands::programs::supervisor::{exit_with, not_started, to_command, Supervisor, GRACE_DEFAULT};
+use crate::commands::programs::stopping::Policy;
+use crate::commands::programs::supervisor::{exit_with, not_started, to_command, Outcome, Supervisor};
 use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
@@ -124,7 +127,7 @@ async fn run_on_changes(
     runs_at_start: bool,
     mut revisions: u64,
 ) -> Result<(), Failure> {
-    let mut supervisor = Supervisor::new(Some(GRACE_DEFAULT))?.ending_at_hangup();
+    let mut supervisor = Supervisor::new(Policy::Hook)?;
     let mut code = 0;
     if runs_at_start {
         code = run(&mut supervisor, words, Burst::default(), bursts.watch.revision()).await?;
@@ -147,12 +150,10 @@ async fn run(
     let revision = burst.last.as_ref().map_or(reached, |last| last.revision);
     let (mut command, input) =
         prepare(words, burst, revision).map_err(|error| not_started(&words[0], &error))?;
-    let mut program = supervisor.start_run(&mut command, Some(input))?;
+    let program = supervisor.start_run(&mut command, Some(input))?;
     // The command holds the input open, and so would keep the thread that writes it waiting.
     drop(command);
-    let code = program.wait().await;
-    // The command may have started a server.
-    program.release().await;
+    let Outcome::Exited(code) = program.supervise::<Infallible>(pending()).await;
     if code != 0 {
         remark(&format!("{} failed with exit code {code} at revision {revision}", words[0].display()));
     }

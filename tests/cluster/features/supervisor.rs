@@ -1,12 +1,14 @@
 //! What `run`, `lock` and `watch` owe to the processes of their programs.
 
 use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{kill_process, Pid, Signal};
 
-use crate::support::commands::{client, output_of, succeeds, variables, Running};
+use crate::support::commands::{client, input, output_of, succeeds, variables, Running};
 use crate::support::{can_run, eventually, skip, Cluster};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -127,6 +129,115 @@ fn sigkill_follows_a_signal_from_outside_only_with_a_grace() {
 }
 
 #[test]
+fn a_change_during_a_shutdown_neither_signals_the_program_again_nor_restarts_it() {
+    let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
+    let script =
+        r#"trap 'echo stopping' TERM; trap 'exit 7' USR1; echo started; while :; do sleep 0.05; done"#;
+    let mut command = client(&cluster, &["run", "app/", "--restart", "--", "sh", "-c", script]);
+    let errors = cluster.dir().join("errors");
+    command.stderr(fs::File::create(&errors).unwrap());
+    let mut run = Running::start(command);
+    assert_eq!(run.line(), "started");
+    run.signal(Signal::TERM);
+    assert_eq!(run.line(), "stopping");
+    // Both keys change in one write, so the warning about the second shows that the first has been read.
+    let mut import = client(&cluster, &["import", "--format", "env"]);
+    succeeds(import.stdin(input("app/N=2\napp/PATH=/no/such\n")));
+    wait_for_text(&errors, "--allow PATH");
+    run.signal(Signal::USR1);
+    assert_eq!(run.exit_code(), Some(7));
+    assert_eq!(run.lines.iter().count(), 0);
+}
+
+fn wait_for_text(file: &Path, wanted: &str) {
+    eventually(wanted, LIMIT, || {
+        let text = fs::read_to_string(file).unwrap();
+        text.contains(wanted).then_some(()).ok_or(text)
+    });
+}
+
+/// Runs a client command through a program that changes what it inherits.
+fn wrapped(cluster: &Cluster, wrapper: &[&str], words: &str, job: &[&str]) -> Command {
+    let mut command = Command::new(wrapper[0]);
+    command.args(&wrapper[1..]).arg(client(cluster, &[]).get_program());
+    command.args(words.split(' ')).arg("--").args(job).envs(variables(cluster));
+    command
+}
+
+/// Whether the wrapper works on this machine. If not, the test is reported as skipped.
+fn can_wrap(wrapper: &[&str], need: &str) -> bool {
+    let trial = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
+    let works = trial.is_ok_and(|trial| trial.status.success());
+    if !works {
+        skip(&format!("a test with {}", wrapper[0]), need);
+    }
+    works
+}
+
+#[test]
+fn signals_that_the_parent_has_blocked_or_ignored_still_end_a_run() {
+    let wrappers = [["env", "--block-signal"], ["env", "--ignore-signal=CHLD,TERM,HUP"]];
+    if !can_wrap(&wrappers[0], "it needs GNU coreutils 8.31") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
+    for words in ["lock job --wait 0s", "run app/ --restart", "watch app/ --since 1 --count 1"] {
+        for wrapper in &wrappers {
+            let job = ["sh", "-c", "trap 'exit 7' TERM; echo started; while :; do sleep 0.05; done"];
+            let mut stopped = Running::start(wrapped(&cluster, wrapper, words, &job));
+            assert_eq!(stopped.line(), "started");
+            assert_eq!(stopped.terminate(), Some(7), "{wrapper:?} {words}");
+
+            // A shell would change the mask before it could be read.
+            let job = ["grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status"];
+            let mut ended = Running::start(wrapped(&cluster, wrapper, words, &job));
+            let [blocked, ignored] = [ended.line(), ended.line()]
+                .map(|line| u64::from_str_radix(&line["SigBlk:\t".len()..], 16).unwrap());
+            let is_ignored = |signal: Signal| ignored & (1 << (signal.as_raw() - 1)) != 0;
+            assert_eq!(blocked, 0);
+            assert!(!is_ignored(Signal::TERM) && !is_ignored(Signal::CHILD));
+            assert!(is_ignored(Signal::HUP) || !wrapper[1].contains("HUP"));
+            assert_eq!(ended.exit_code(), Some(0), "{wrapper:?} {words}");
+        }
+    }
+}
+
+#[test]
+fn the_job_of_another_user_keeps_its_lock_and_the_loss_is_reported_while_it_runs() {
+    let without_kill = ["setpriv", "--bounding-set=-kill"];
+    let as_nobody = ["setpriv", "--reuid=65534"];
+    if !can_wrap(&[without_kill, as_nobody].concat(), "only root can run a job as a second user") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    // The job ends with its input. It never reaps `sleep`, whose zombie accepts the signals for their group.
+    let script =
+        format!("(sleep 600 & exec {} sh -c 'echo $VAULT_LEASE; exec cat'); true", as_nobody.join(" "));
+    for is_lost in [false, true] {
+        let (reader, mut writer) = io::pipe().unwrap();
+        let errors = cluster.dir().join("errors");
+        let mut command =
+            wrapped(&cluster, &without_kill, "lock job --holder me --grace 100ms", &["sh", "-c", &script]);
+        command.stdin(reader).stderr(fs::File::create(&errors).unwrap());
+        let mut lock = Running::start(command);
+        let lease = lock.line();
+        lock.signal(Signal::TERM);
+        wait_for_text(&errors, "belongs to another user");
+        assert_eq!(output_of(&cluster, "lock job --holder"), "me");
+        if is_lost {
+            output_of(&cluster, &format!("lease revoke {lease}"));
+            wait_for_text(&errors, "lost the lock");
+        }
+        writeln!(writer, "working").unwrap();
+        assert_eq!(lock.line(), "working");
+        drop(writer);
+        assert_eq!(lock.exit_code(), Some(if is_lost { 125 } else { 143 }));
+    }
+}
+
+#[test]
 fn a_script_needs_no_first_line() {
     let cluster = Cluster::start(1);
     let write = r#"echo 'echo "$1${VAULT_FENCE:+ locked}"; cat' >script; chmod +x script"#;
@@ -174,10 +285,7 @@ fn a_program_keeps_running_when_all_its_keys_are_gone() {
     let run = Running::start(command);
     assert_eq!(run.line(), "1");
     output_of(&cluster, "mv --prefix app/ old/");
-    eventually("it says so", LIMIT, || {
-        let text = fs::read_to_string(&errors).unwrap();
-        text.contains("keeps its environment variables").then_some(()).ok_or(text)
-    });
+    wait_for_text(&errors, "keeps its environment variables");
     cluster.must_put(0, "app/N", "2");
     assert_eq!(run.line(), "2");
 }
@@ -224,10 +332,7 @@ fn as_the_first_process_it_reaps_orphans_and_obeys_sigterm_while_it_waits() {
         let errors = cluster.dir().join("errors");
         command.stderr(fs::File::create(&errors).unwrap());
         let mut waiting = Running::start(command);
-        eventually("it waits", LIMIT, || {
-            let text = fs::read_to_string(&errors).unwrap();
-            text.contains("waiting for the cluster").then_some(()).ok_or(text)
-        });
+        wait_for_text(&errors, "waiting for the cluster");
         kill_process(children(waiting.pid())[0], Signal::TERM).unwrap();
         assert_eq!(waiting.exit_code(), Some(143), "{words:?}");
     }
