@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, Instant};
 use vaultdb_client::{ErrorKind, RequestError};
+use vaultdb_kv::failpoint;
 
-use crate::commands::output::remark;
+use crate::commands::output::{remark, show_duration};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A file that is mounted from a Kubernetes Secret may get its new content about a minute late.
+const RENEWAL_WAIT_MS_MAX: u64 = 60_000;
+/// A refused request ends within its timeout of 10 s. One that took much longer was a watch whose credentials had been accepted again.
+const REFUSAL_GAP_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy)]
 pub struct RetryPolicy {
@@ -17,11 +22,25 @@ pub struct RetryPolicy {
     has_renewable_credentials: bool,
     /// Credentials that have never worked are a mistake, and no outage.
     has_succeeded: bool,
+    /// Credentials that are refused for this long count as revoked.
+    renewal_wait_ms_max: Option<u64>,
 }
 
 impl RetryPolicy {
     pub fn new(timeout: Option<Duration>, has_renewable_credentials: bool) -> Self {
-        Self { outlasts_outages: timeout.is_none(), has_renewable_credentials, has_succeeded: false }
+        Self {
+            outlasts_outages: timeout.is_none(),
+            has_renewable_credentials,
+            has_succeeded: false,
+            renewal_wait_ms_max: None,
+        }
+    }
+
+    pub fn limiting_renewals(self) -> Self {
+        Self {
+            renewal_wait_ms_max: Some(failpoint::value_or("renewal-wait-ms", RENEWAL_WAIT_MS_MAX)),
+            ..self
+        }
     }
 
     pub async fn ask<T>(
@@ -29,11 +48,22 @@ impl RetryPolicy {
         mut request: impl AsyncFnMut() -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         let mut told = None;
+        let mut refusals = Refusals::default();
         loop {
             let result = request().await;
             self.has_succeeded |= result.is_ok();
             let Err(error) = result else { return result };
             let Some(awaited) = self.awaited_after(&error) else { return Err(error) };
+            if let (Some("unauthenticated"), Some(limit_ms)) = (error.code(), self.renewal_wait_ms_max) {
+                let refused_for = refusals.note(Instant::now());
+                if refused_for >= Duration::from_millis(limit_ms) {
+                    let limit = show_duration(limit_ms);
+                    remark(&format!(
+                        "no new credentials within {limit}: renew them, and start the command again"
+                    ));
+                    return Err(error);
+                }
+            }
             if told.replace(awaited) != Some(awaited) {
                 remark(&format!("waiting for {awaited}: {error} (retrying)"));
             }
@@ -52,10 +82,40 @@ impl RetryPolicy {
     }
 }
 
+/// The first and the last time in an unbroken series of refusals.
+#[derive(Default)]
+struct Refusals(Option<(Instant, Instant)>);
+
+impl Refusals {
+    /// Returns for how long the series has lasted.
+    fn note(&mut self, now: Instant) -> Duration {
+        let first = match self.0 {
+            Some((first, last)) if now - last <= REFUSAL_GAP_MAX => first,
+            _ => now,
+        };
+        self.0 = Some((first, now));
+        now - first
+    }
+}
+
 /// A refusal such as `forbidden` does not end by itself.
 pub fn is_outage(error: &RequestError) -> bool {
     match error.failures.last().map(|failure| &failure.kind) {
         Some(ErrorKind::Status { status, code: Some(_), .. }) => matches!(status, 408 | 421 | 429 | 500..),
         _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_renewal_of_a_quiet_watch_gets_the_whole_wait() {
+        let start = Instant::now();
+        let mut refusals = Refusals::default();
+        let lasted =
+            [0, 11, 22, 3_600, 3_611].map(|at| refusals.note(start + Duration::from_secs(at)).as_secs());
+        assert_eq!(lasted, [0, 11, 22, 0, 11]);
     }
 }

@@ -76,7 +76,8 @@ impl RunArgs {
     }
 
     async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
-        let retry_policy = self.cluster.retry_policy();
+        // A program must not keep running on keys that it may no longer read.
+        let retry_policy = self.cluster.retry_policy().limiting_renewals();
         let splay = self.splay.unwrap_or_default();
         // The watch begins before the read, so no change falls between them.
         let mut bursts =

@@ -139,6 +139,23 @@ fn a_program_outlives_credentials_that_are_renewed_late() {
     assert_eq!(programs.each_ref().map(Running::line), ["2", "2"]);
 }
 
+#[test]
+fn a_program_is_stopped_if_its_revoked_token_is_not_renewed() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    let [token, errors] = ["token", "errors"].map(|name| cluster.dir().join(name));
+    fs::write(&token, output_of(&cluster, "token create app --read app/")).unwrap();
+    let script = "trap 'echo stopped; exit' TERM; echo started; sleep 600 & wait";
+    let mut command = client(&cluster, &["run", "app/", "--restart", "--token-file"]);
+    command.arg(&token).args(["--", "sh", "-c", script]).env("VAULT_FAILPOINT", "renewal-wait-ms:0");
+    command.stderr(fs::File::create(&errors).unwrap());
+    let mut run = Running::start(command);
+    assert_eq!(run.line(), "started");
+    output_of(&cluster, "token revoke app");
+    assert_eq!(run.line(), "stopped");
+    assert_eq!(run.exit_code(), Some(1));
+    assert!(fs::read_to_string(errors).unwrap().contains("no new credentials"));
+}
+
 async fn rest_of(mut listing: Listing) -> Result<usize, Option<String>> {
     let mut count = 0;
     while let Some(page) = listing.next_page().await.map_err(|error| error.code().map(Into::into))? {
