@@ -15,8 +15,6 @@ use super::token::Token;
 const CLOCK_SKEW_MS: u64 = 60_000;
 /// This character stands between an issuer's label and its subject. No label contains it.
 const LABEL_END: char = '#';
-/// A later time overflows in etcd, so that an `exp` of 2^63 - 1 has expired there.
-const ETCD_SECONDS_MAX: f64 = 9e18;
 
 /// What the tokens of one issuer need besides its signature.
 #[derive(Debug)]
@@ -82,18 +80,14 @@ impl Claims {
         })
     }
 
-    /// etcd checks the times only if there are any. Where its releases differ, the strictest one decides.
+    /// etcd checks the times only if there are any. From release 3.6 on, it ignores `iat`.
     fn of_etcd(all: &Map<String, Value>) -> Result<Self, Refusal> {
-        let time_ms = |claim| match number(all, claim)? {
-            Some(seconds) if seconds > ETCD_SECONDS_MAX => Err(invalid(claim)),
-            // etcd drops the fraction of a second.
-            seconds => Ok(seconds.map(f64::trunc).map(to_ms)),
-        };
+        // etcd drops the fraction of a second.
+        let time_ms = |claim| number(all, claim).map(|seconds| seconds.map(f64::trunc).map(to_ms));
         Ok(Self {
             user: name(all, "username")?.into(),
             revision: Some(number(all, "revision")?.ok_or_else(|| invalid("revision"))? as u64),
-            // Up to release 3.5, etcd refuses a token that is issued in the future.
-            begins_ms: time_ms("nbf")?.max(time_ms("iat")?).unwrap_or(0),
+            begins_ms: time_ms("nbf")?.unwrap_or(0),
             expires_ms: time_ms("exp")?.unwrap_or(u64::MAX),
         })
     }

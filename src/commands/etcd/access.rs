@@ -35,7 +35,7 @@ const IGNORED_GATES: [&str; 9] = [
 pub const JWT_DIFFERENCES: [&str; 5] = [
     "a JWT of more than 16 KiB is refused",
     "a JWT needs exactly the revision of `etcdctl auth status`, also for writes and leases",
-    "a JWT is refused if its `exp` is 0, if its `iat` is in the future or no number, or if one of its times exceeds 9e18",
+    "a JWT has expired if its `exp` is 0",
     "a JWT is refused if its JSON is not valid Unicode, or is nested 128 levels deep",
     "a JWT that expires ends its streams",
 ];
