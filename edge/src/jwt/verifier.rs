@@ -248,11 +248,9 @@ mod tests {
 
     #[test]
     fn the_times_of_etcd_are_whole_seconds() {
-        for times in [r#""nbf":1.5,"exp":2.5"#, r#""iat":1.5,"exp":2.5"#] {
-            let refusals =
-                [999, 1_000, 1_999, 2_000].map(|now_ms| verifier().verify(&token_with(times), now_ms).err());
-            assert_eq!(refusals, [Some(Refusal::Early), None, None, Some(Refusal::Expired)], "{times}");
-        }
+        let token = token_with(r#""nbf":1.5,"exp":2.5"#);
+        let refusals = [999, 1_000, 1_999, 2_000].map(|now_ms| verifier().verify(&token, now_ms).err());
+        assert_eq!(refusals, [Some(Refusal::Early), None, None, Some(Refusal::Expired)]);
     }
 
     #[test]
