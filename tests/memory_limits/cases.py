@@ -43,6 +43,7 @@ class Size:
     watched_mib: int
     flood_calls: int
     stalled_mib: int
+    ttl_writes: int
 
 
 def in_parallel(threads: int, work: Callable[[int], Result], numbers: Iterable[int] | None = None) -> list[Result]:

@@ -14,15 +14,16 @@ from skips import report_skip
 from cases import LOADS, Size
 from container import Node, expect
 from floods import FLOODS
+from sessions import SESSIONS
 from stalls import STALLS, can_stop_threads
 
-CASES = {case.__name__: case for case in LOADS + FLOODS + STALLS}
+CASES = {case.__name__: case for case in LOADS + SESSIONS + FLOODS + STALLS}
 LIMIT_MIB_MIN = 256
 FULL = Size(uploads_per_client=10, range_mib=500, deleted_keys=2_000_000, deleted_value_bytes=250, watchers=10_000, watched_mib=200,
-            flood_calls=4_000, stalled_mib=600)
+            flood_calls=4_000, stalled_mib=600, ttl_writes=1_000_000)
 # For a debug build on two processors.
 SMALL = Size(uploads_per_client=1, range_mib=32, deleted_keys=50_000, deleted_value_bytes=2_000, watchers=2_000, watched_mib=8,
-             flood_calls=2_000, stalled_mib=300)
+             flood_calls=2_000, stalled_mib=300, ttl_writes=20_000)
 
 
 def check_minimum(image: str, binary: str) -> None:
