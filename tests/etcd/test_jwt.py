@@ -283,6 +283,14 @@ def test_an_issuer_has_its_own_keys_and_users(two_issuers: tuple[Native, Any]) -
     assert native.status(native.token(sub="ada#example")) == 403
 
 
+def test_a_token_must_fit_exactly_one_issuer(two_issuers: tuple[Native, Any]) -> None:
+    native, east = two_issuers
+    native.trust(public_pem(native.key) + public_pem(east), native.token(east))
+    assert native.status(native.token(east, aud="store", email=USER)) == 403
+    assert native.status(native.token(east, aud=["store", "vaultdb"], email=USER)) == 401
+    native.wait_for_line(f"it fits two issuers, whose keys are in {native.file} and {native.file.with_name('east')}")
+
+
 def test_a_bad_file_locks_out_only_the_tokens_of_its_issuer(two_issuers: tuple[Native, Any]) -> None:
     native, east = two_issuers
     tokens = [native.token(), native.token(east, aud="store", email=USER)]

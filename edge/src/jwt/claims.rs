@@ -2,6 +2,7 @@
 //!
 //! Invariant: no two issuers can name the same user.
 
+use std::fmt;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
@@ -44,7 +45,15 @@ impl Rules {
         token.claims.get("iss").is_some_and(|claimed| issuer.names.iter().any(|name| claimed == name))
     }
 
-    /// A key of this issuer must have verified the token. The result does not depend on the time, so it can be cached.
+    pub(super) fn match_audience(&self, token: &Token<'_>) -> bool {
+        let Self::Native { issuer, .. } = self else { return true };
+        match token.claims.get("aud") {
+            Some(Value::Array(several)) => several.iter().any(|one| *one == issuer.audience),
+            one => one.is_some_and(|one| *one == issuer.audience),
+        }
+    }
+
+    /// The token must have the name, the audience and a key of this issuer. The result does not depend on the time, so it can be cached.
     pub(super) fn read(&self, token: &Token<'_>) -> Result<Claims, Refusal> {
         match self {
             Self::Etcd => Claims::of_etcd(&token.claims),
@@ -54,15 +63,18 @@ impl Rules {
     }
 }
 
+/// Names the issuer by its key file.
+impl fmt::Display for Rules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Native { issuer, .. } => issuer.keys.display().fmt(f),
+            Self::Etcd => f.write_str("--auth-token"),
+        }
+    }
+}
+
 impl Claims {
     fn of_native(all: &Map<String, Value>, issuer: &JwtIssuer, labels: &[String]) -> Result<Self, Refusal> {
-        let has_audience = match all.get("aud") {
-            Some(Value::Array(several)) => several.iter().any(|one| *one == issuer.audience),
-            one => one.is_some_and(|one| *one == issuer.audience),
-        };
-        if !has_audience {
-            return Err(Refusal::Audience);
-        }
         let subject = name(all, &issuer.user_claim)?;
         let has_label = |(start, _): (&str, &str)| labels.iter().any(|label| label == start);
         let user = match &issuer.label {

@@ -17,6 +17,8 @@ pub(super) enum Refusal {
     Algorithm(Algorithm),
     #[error("its audience is not the one that is set for its issuer")]
     Audience,
+    #[error("it fits two issuers, whose keys are in {0}: remove its key from one file, or give them different audiences")]
+    Ambiguous(Arc<str>),
     #[error("its claim {0} is missing or invalid")]
     Claim(String),
     #[error("it has expired")]

@@ -1,7 +1,7 @@
 //! Verifies JWTs, and remembers the results.
 //!
-//! Invariant: a token is read by the rules of the issuer whose key has verified it. A result is forgotten with the keys that gave it.
-//! The time and the user are checked at each use.
+//! Invariant: a token counts only if exactly one issuer has its name, its audience and its key. A result is forgotten with the keys
+//! that gave it. The time and the user are checked at each use.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -183,16 +183,27 @@ impl TrustedKeys {
         }
         let has_id =
             |key: &Key| key.id.as_deref().zip(token.key_id()).is_none_or(|(own, named)| own == named);
-        let keys = issuers.into_iter().flat_map(|(rules, keys)| keys.iter().map(move |key| (rules, key)));
-        let (suitable, others): (Vec<_>, Vec<_>) =
-            keys.filter(|(_, key)| has_id(key)).partition(|(_, key)| key.algorithm == token.algorithm);
-        if suitable.is_empty() && !others.is_empty() {
+        let named_keys = || issuers.iter().flat_map(|(_, keys)| keys.iter()).filter(|key| has_id(key));
+        if named_keys().next().is_some() && named_keys().all(|key| key.algorithm != token.algorithm) {
             return Err(Refusal::Algorithm(token.algorithm));
         }
-        let signer =
-            suitable.iter().find(|(_, key)| key.verifies(token.message.as_bytes(), &token.signature));
-        let (rules, _) = signer.ok_or(Refusal::UnknownKey)?;
-        rules.read(&token)
+        let has_signed = |key: &Key| {
+            has_id(key)
+                && key.algorithm == token.algorithm
+                && key.verifies(token.message.as_bytes(), &token.signature)
+        };
+        let mut signers = issuers.clone();
+        signers.retain(|(_, keys)| keys.iter().any(has_signed));
+        if signers.is_empty() {
+            return Err(Refusal::UnknownKey);
+        }
+        // Issuers may also share a key: one provider can be set up for two audiences, or a file may have the keys of two clusters.
+        signers.retain(|(rules, _)| rules.match_audience(&token));
+        match signers[..] {
+            [] => Err(Refusal::Audience),
+            [(rules, _)] => rules.read(&token),
+            [(first, _), (second, _), ..] => Err(Refusal::Ambiguous(format!("{first} and {second}").into())),
+        }
     }
 }
 
