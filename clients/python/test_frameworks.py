@@ -62,6 +62,20 @@ class Gevent(unittest.TestCase):
                 assert db.lock_holder("greenlets") == "parent"
         """)
 
+    def test_a_greenlet_that_waits_for_the_loss_wakes_in_the_child(self) -> None:
+        run_program("""
+            import gevent.monkey
+            gevent.monkey.patch_all()
+
+            # No renewal is due during the test.
+            with vaultdb.Client().lock("guarded", ttl=86400, wait=0) as lock:
+                guard = gevent.spawn(lock.lost.wait)
+                gevent.sleep(0)
+                if not fork():
+                    sys.exit(not guard.get(timeout=20))
+                assert not guard.ready()
+        """)
+
 
 class Gunicorn(unittest.TestCase):
     def test_workers_come_and_go_while_their_master_keeps_its_lock(self) -> None:

@@ -95,8 +95,8 @@ class Renewed(Generic[AnyEvent]):
             self._start_job(self._watch_clock())
             if self._lock_key:
                 self._start_job(self._repeat(self._look_for_key))
-        except BaseException:
-            await self._end(True)
+        except BaseException as failure:
+            await self._end(failure)
             raise
 
     async def _end(self, failure: object) -> None:

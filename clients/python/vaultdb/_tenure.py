@@ -4,10 +4,14 @@ Invariant: no reader depends on a thread, a task or a mutex. The first two may h
 """
 
 import asyncio
+import math
 import os
 import threading
 import time
 from typing import Any
+
+# Under gevent, a waiter survives a fork, and nothing wakes it in the child. So it looks for a loss this often.
+_WAIT_SECONDS_MAX = 0.05
 
 
 class Tenure:
@@ -57,7 +61,10 @@ class Lost(threading.Event):
         return self._tenure.loss() is not None or super().is_set()
 
     def wait(self, timeout: float | None = None) -> bool:
-        return self.is_set() or super().wait(timeout) or self.is_set()
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        while not self.is_set() and (left := deadline - time.monotonic()) > 0:
+            super().wait(min(left, _WAIT_SECONDS_MAX))
+        return self.is_set()
 
 
 class AsyncLost(asyncio.Event):
