@@ -11,7 +11,7 @@ use crate::commands::output::{remark, show_duration};
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// A file that is mounted from a Kubernetes Secret may get its new content about a minute late.
 const RENEWAL_WAIT_MS_MAX: u64 = 60_000;
-/// A refused request ends within its timeout of 10 s. One that took much longer was a watch whose credentials had been accepted again.
+/// A longer gap between two refusals means that the credentials worked meanwhile, because a refusal takes at most 10 s.
 const REFUSAL_GAP_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +36,7 @@ impl RetryPolicy {
         }
     }
 
-    pub fn limiting_renewals(self) -> Self {
+    pub fn limiting_wait_for_credentials(self) -> Self {
         Self {
             renewal_wait_ms_max: Some(failpoint::value_or("renewal-wait-ms", RENEWAL_WAIT_MS_MAX)),
             ..self

@@ -77,7 +77,7 @@ impl RunArgs {
 
     async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
         // A program must not keep running on keys that it may no longer read.
-        let retry_policy = self.cluster.retry_policy().limiting_renewals();
+        let retry_policy = self.cluster.retry_policy().limiting_wait_for_credentials();
         let splay = self.splay.unwrap_or_default();
         // The watch begins before the read, so no change falls between them.
         let mut bursts =

@@ -176,6 +176,7 @@ impl Stopping {
 
     fn kill_at(&self) -> Option<Instant> {
         let grace_start = match (self.policy.grace(), self.signalled_at) {
+            // After a signal from outside, the program may take as long as it needs. That also lifts the limit of a restart.
             (None, Some(_)) => self.exited_at,
             _ => earliest([self.signalled_at, self.requested_at, self.exited_at]),
         };
