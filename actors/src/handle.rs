@@ -5,7 +5,6 @@
 
 use std::future::Future;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -122,7 +121,7 @@ impl WorkerHandle {
         };
         let command = command.by(self.author.clone());
         let committed = self.write(command, Ack::Majority, deadline).await?;
-        self.state.acknowledged_revision.fetch_max(committed.applied.revision, Ordering::AcqRel);
+        self.state.own_writes.acknowledge(committed.applied.revision);
         match committed.applied.result {
             ApplyResult::Refused(Refusal::Denied) => Err(WriteError::Denied),
             ApplyResult::OverQuota(exceeded) => Err(WriteError::OverQuota(exceeded)),

@@ -12,6 +12,7 @@ use vaultdb_kv::settings::Setting;
 use vaultdb_kv::{Consistency, Health, ReadError};
 use vaultdb_storage::StateMachine;
 
+use crate::api::own_writes::OwnWrites;
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
@@ -49,8 +50,7 @@ pub(crate) struct NodeState {
     /// Of the ports for clients.
     pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
-    /// The highest revision that this node has reported to a writer. The local store may not have it yet.
-    pub acknowledged_revision: AtomicU64,
+    pub own_writes: OwnWrites,
     pub history_reads: Arc<FairSemaphore>,
     /// One permit for each of `options.shares.answer_bytes`.
     pub answer_bytes: Arc<FairSemaphore>,
@@ -109,7 +109,7 @@ impl NodeState {
             passive,
             connection_limits: RwLock::default(),
             listings: Listings::default(),
-            acknowledged_revision: AtomicU64::new(0),
+            own_writes: OwnWrites::default(),
             history_reads: Arc::new(FairSemaphore::new(HISTORY_READS_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
