@@ -61,6 +61,7 @@ errors! {
     TIMED_OUT: Unavailable, "etcdserver: request timed out";
     READ_TIMED_OUT: Unavailable, "vaultdb: the read did not finish in time";
     TIEBREAKER: Unavailable, "vaultdb: this node is a tiebreaker and serves no keys, leases or locks: use another node";
+    NO_DATA_YET: Unavailable, "vaultdb: this node is still receiving its data from the cluster: wait, or use another node";
     MESSAGE_TOO_LARGE: InvalidArgument, "vaultdb: the response exceeds the 4 GiB of a gRPC message: read it in pages, with a limit";
     AUTH_NOT_ENABLED: FailedPrecondition, "etcdserver: authentication is not enabled";
     NO_TOKEN: InvalidArgument, "etcdserver: user name is empty";

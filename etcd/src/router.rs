@@ -236,7 +236,7 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     let access = call.method.access();
     if call.worker.node.mode().is_etcd() {
         // Only the cluster knows whether authentication is enabled.
-        call.worker.learn_ids(call.deadline).await?;
+        call.worker.await_start(call.deadline).await?;
     }
     if access != Access::Public {
         call.admit().await?;
@@ -244,7 +244,7 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     if call.worker.shared.options.is_tiebreaker && call.method.is_for_applications() {
         return Err(Error::TIEBREAKER);
     }
-    call.worker.learn_ids(call.deadline).await?;
+    call.worker.await_start(call.deadline).await?;
     let node = &call.worker.node;
     if call.method.is_for_applications() && has_withdrawn(node) {
         return Err(Error::new(Code::Unavailable, SECOND_CLUSTER));

@@ -116,16 +116,19 @@ impl Worker {
             || (self.node.mode().is_etcd() && users::known(&self.node).is_auth_enabled())
     }
 
-    /// Must succeed once before [`Worker::header`] is used. Waits while the node has no cluster, or lacks its data. etcd's
-    /// clients rely on a member whose revision does not fall back.
-    pub(crate) async fn learn_ids(&self, deadline: Instant) -> Result<(), Error> {
+    /// Waits until the node has a cluster, and its data: etcd's clients do not expect a member without them. This must succeed once
+    /// before [`Worker::header`] is used.
+    pub(crate) async fn await_start(&self, deadline: Instant) -> Result<(), Error> {
         while self.ids.get().is_none() {
-            let cluster = Box::pin(self.node.status()).await.cluster;
-            if let Some(cluster) = cluster.filter(|_| self.node.has_initial_data()) {
-                self.ids.get_or_init(|| (cluster_number(&cluster.cluster_id), cluster.node.id));
-            } else {
-                timeout_at(deadline.into(), sleep(START_POLL)).await.map_err(|_| Error::NO_LEADER)?;
-            }
+            let obstacle = match Box::pin(self.node.status()).await.cluster {
+                Some(cluster) if self.node.has_initial_data() => {
+                    self.ids.get_or_init(|| (cluster_number(&cluster.cluster_id), cluster.node.id));
+                    continue;
+                }
+                Some(cluster) if cluster.has_leader() => Error::NO_DATA_YET,
+                Some(_) | None => Error::NO_LEADER,
+            };
+            timeout_at(deadline.into(), sleep(START_POLL)).await.map_err(|_| obstacle)?;
         }
         Ok(())
     }
