@@ -1,4 +1,6 @@
 //! Keeps the leases equal to those of the source. Watches show neither grants nor the end of a lease without keys.
+//!
+//! An implicit lease needs none of this: it comes with the event of its first key, and ends with its last key.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -27,7 +29,8 @@ pub(super) async fn add_new(
     connection: &Connection,
     changes: &[KeyChange],
 ) -> Result<(), Failure> {
-    let mut ids: BTreeSet<_> = changes.iter().filter_map(KeyChange::lease).collect();
+    let without_terms = changes.iter().filter(|change| change.implicit_lease().is_none());
+    let mut ids: BTreeSet<_> = without_terms.filter_map(KeyChange::lease).collect();
     ids.retain(|id| local_ttl(session, *id).is_none());
     update(session, connection, ids).await
 }
@@ -131,7 +134,9 @@ async fn update(
         leases.retain(|(id, ttl)| match ttl {
             Some(_) => local_ttl(session, *id) != *ttl,
             None if local_ttl(session, *id) == Some(forever()) => !has_keys(session, *id),
-            None => session.standby.replica.store().leases().get(*id).is_some(),
+            None => {
+                session.standby.replica.store().leases().get(*id).is_some_and(|lease| !lease.is_implicit())
+            }
         });
         if !leases.is_empty() {
             session.propose(FollowStep::SetLeases(leases)).await?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use tokio::time::timeout;
 use vaultdb_kv::follow::{fingerprint, KeyChange};
-use vaultdb_kv::Revision;
+use vaultdb_kv::{version, Revision};
 
 use super::backlog::{Backlog, Entry};
 use super::connection::Connection;
@@ -164,7 +164,9 @@ impl<'a> Receiver<'a> {
 
     fn add_events(&mut self, events: Vec<SourceEvent>, is_fragment: bool) -> Result<(), Failure> {
         let (url, last) = (&self.connection.url, events.last().map(|event| event.revision));
-        for SourceEvent { key, revision, after } in events {
+        let has_implicit_leases =
+            self.session.standby.replica.store().applied().version >= version::IMPLICIT_LEASES;
+        for SourceEvent { key, revision, after, implicit_ttl } in events {
             let received = self.backlog.received();
             if revision < received || revision <= self.backlog.complete() {
                 return Err(Failure::Unavailable(format!("{url}: the watch sent revisions out of order")));
@@ -173,10 +175,14 @@ impl<'a> Receiver<'a> {
                 return Err(Failure::Gap(format!("{url}: the watch skipped revision {}", received + 1)));
             }
             self.backlog.complete_to(revision - 1);
-            self.backlog.push(match self.session.standby.admit(key, after)? {
+            let mut change = match self.session.standby.admit(key, after)? {
                 (key, Some(record)) => KeyChange::put(key, record),
                 (key, None) => KeyChange::delete(key, revision),
-            });
+            };
+            if let Some(ttl) = implicit_ttl.filter(|_| has_implicit_leases) {
+                change.set_implicit_ttl(ttl);
+            }
+            self.backlog.push(change);
         }
         if !is_fragment {
             self.backlog.complete_to(last.unwrap_or(self.backlog.received()));

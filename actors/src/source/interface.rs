@@ -79,6 +79,8 @@ pub struct SourceEvent {
     pub revision: Revision,
     /// `None` if the key was deleted.
     pub after: Option<Versioned>,
+    /// The TTL of [`KeyEvent::new_lease`](vaultdb_kv::KeyEvent::new_lease), if the source is a VaultDB.
+    pub implicit_ttl: Option<Ttl>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -83,10 +83,10 @@ impl Timers {
         }
         timer.allow_for_outage(ttl, reading);
         // The log can shorten a lease that has a saved time, and an implicit one, which ends with its keys.
-        let is_implicit = timer.phase == Phase::Running
+        let must_become_explicit = timer.phase == Phase::Running
             && lease.is_implicit()
             && !failpoint::is_on("renewed-lease-stays-implicit");
-        if renew && (timer.phase == Phase::Saved || is_implicit) {
+        if renew && (timer.phase == Phase::Saved || must_become_explicit) {
             self.checks.remove(&(timer.check_at, stamp));
             self.checks.insert((now, stamp));
             (timer.phase, timer.check_at) = (Phase::Clearing, now);

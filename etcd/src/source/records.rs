@@ -29,6 +29,7 @@ pub(super) fn event(event: Event) -> Result<SourceEvent, SourceError> {
         key,
         revision: versioned.revision,
         after: (kind == EventType::Put).then_some(versioned),
+        implicit_ttl: event.implicit_ttl.try_into().ok(),
     })
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::decode;
 use crate::history::KeyEvent;
 use crate::key::{Key, Revision, Value, Versioned};
-use crate::lease::LeaseId;
+use crate::lease::{LeaseId, Ttl};
 use crate::limits::{BATCH_BYTES_MAX, FOLLOW_CHANGES_MAX, VALUE_BYTES_MAX_MAX};
 
 /// The most that the numbers and lengths of one change take when it is encoded.
@@ -27,12 +27,44 @@ pub struct Put {
     pub value: Value,
     pub created: Revision,
     pub version: u64,
-    pub lease: Option<LeaseId>,
+    pub lease: PutLease,
+}
+
+/// postcard encodes the first two variants like `Option<LeaseId>`, which is what the cluster versions before 7 have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PutLease {
+    None,
+    Named(LeaseId),
+    /// The key is the first one of an implicit lease. The source may have ended that lease before anybody can ask it for the TTL.
+    Implicit(LeaseId, Ttl),
+}
+
+impl PutLease {
+    pub fn id(self) -> Option<LeaseId> {
+        match self {
+            PutLease::None => None,
+            PutLease::Named(id) | PutLease::Implicit(id, _) => Some(id),
+        }
+    }
 }
 
 impl KeyChange {
     pub fn put(key: Key, Versioned { value, revision, created, version, lease }: Versioned) -> Self {
+        let lease = lease.map_or(PutLease::None, PutLease::Named);
         Self { key, revision, put: Some(Put { value, created, version, lease }) }
+    }
+
+    /// Marks the key's lease as implicit. This needs the cluster version [`IMPLICIT_LEASES`](crate::version::IMPLICIT_LEASES).
+    pub fn set_implicit_ttl(&mut self, ttl: Ttl) {
+        if let (Some(id), Some(put)) = (self.lease(), &mut self.put) {
+            put.lease = PutLease::Implicit(id, ttl);
+        }
+    }
+
+    /// Returns the implicit lease that this change brings along.
+    pub fn implicit_lease(&self) -> Option<(LeaseId, Ttl)> {
+        let PutLease::Implicit(id, ttl) = self.put.as_ref()?.lease else { return None };
+        Some((id, ttl))
     }
 
     pub fn delete(key: Key, revision: Revision) -> Self {
@@ -42,16 +74,17 @@ impl KeyChange {
     /// The key's record after the change.
     pub fn after(&self) -> Option<Versioned> {
         let Put { value, created, version, lease } = self.put.clone()?;
-        Some(Versioned { value, revision: self.revision, created, version, lease })
+        Some(Versioned { value, revision: self.revision, created, version, lease: lease.id() })
     }
 
     pub fn lease(&self) -> Option<LeaseId> {
-        self.put.as_ref()?.lease
+        self.put.as_ref()?.lease.id()
     }
 
     /// At least its encoded size.
     pub fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.key.as_bytes().len() + self.value_bytes()
+        let ttl_bytes = self.implicit_lease().map_or(0, |_| size_of::<Ttl>());
+        OVERHEAD_BYTES + self.key.as_bytes().len() + self.value_bytes() + ttl_bytes
     }
 
     fn value_bytes(&self) -> usize {
@@ -90,5 +123,19 @@ pub(super) fn decode_changes<'de, D: Deserializer<'de>>(deserializer: D) -> Resu
     match fitting_changes(&changes) == changes.len() {
         true => Ok(changes),
         false => Err(D::Error::custom("the changes are too large for one command")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_leases_of_earlier_releases_are_decoded() {
+        for lease in [None, LeaseId::new(-7)] {
+            let decoded: PutLease =
+                postcard::from_bytes(&postcard::to_stdvec(&lease).expect("encode")).expect("decode");
+            assert_eq!(decoded, lease.map_or(PutLease::None, PutLease::Named));
+        }
     }
 }

@@ -11,7 +11,7 @@ mod taken;
 
 pub use command::{FollowCommand, FollowOutcome, FollowStep, SourceLease};
 pub use credential_plan::CredentialPlan;
-pub use key_change::{fingerprint, fitting_changes, KeyChange, Put};
+pub use key_change::{fingerprint, fitting_changes, KeyChange, Put, PutLease};
 pub use source::{Credentials, Source};
 pub use state::{Amended, CopyProgress, FollowState, Following, Pause, Phase, Staging, StagingKind};
 pub use taken::{CredentialChange, CredentialReport, TakenCredentials, CREDENTIAL_CHANGES_MAX};

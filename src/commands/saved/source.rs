@@ -236,7 +236,7 @@ impl Reading {
                         revision,
                         created,
                         version,
-                        lease,
+                        lease: lease.id(),
                     };
                     self.spool.set(key.as_bytes(), put.map(state))
                 })

@@ -8,7 +8,7 @@ use std::ops::RangeBounds;
 
 use parking_lot::RwLockWriteGuard;
 use vaultdb_kv::limits::{LEASED_KEY_BYTES_MAX, LEASES_MAX};
-use vaultdb_kv::{failpoint, Key, Lease, LeaseId, LeaseStamp, LeaseState, LeaseTerms, Refusal, Ttl};
+use vaultdb_kv::{failpoint, Key, Lease, LeaseId, LeaseStamp, LeaseState, Refusal};
 
 /// What a key counts against [`LEASED_KEY_BYTES_MAX`] besides its name.
 const KEY_OVERHEAD_BYTES: usize = 96;
@@ -65,7 +65,7 @@ impl LeaseChanges {
         self.keys.extend(later.keys.iter().map(|(key, exists)| (key.clone(), *exists)));
     }
 
-    fn move_key(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
+    fn record_move(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
         for (id, added) in from.map(|id| (id, -1)).into_iter().chain(to.map(|id| (id, 1))) {
             *self.key_counts.entry(id).or_default() += added;
             self.key_bytes += added * key_bytes(key.as_bytes()).cast_signed();
@@ -238,7 +238,7 @@ impl<'s> LeaseDraft<'s> {
         if from == to {
             return None;
         }
-        self.changes.move_key(key, from, to);
+        self.changes.record_move(key, from, to);
         self.abandoned.extend(from.filter(|id| self.is_abandoned(*id)));
         let first = to.filter(|id| self.key_count(*id) == 1)?;
         self.get(first).filter(|lease| lease.is_implicit())
@@ -291,16 +291,6 @@ impl<'s> LeaseDraft<'s> {
         self.replace(lease);
     }
 
-    /// A key of the source may name a lease that had ended when the source was asked for it.
-    pub(crate) fn ensure(&mut self, id: Option<LeaseId>) {
-        if let Some(id) = id.filter(|id| self.get(*id).is_none()) {
-            self.put(Lease {
-                state: LeaseState::Ending,
-                ..Lease::new(LeaseTerms::of_source(id, Ttl::MIN), 0, 0)
-            });
-        }
-    }
-
     /// No lease has keys.
     pub(crate) fn clear(&mut self) {
         self.changes.leases.values_mut().for_each(|lease| *lease = None);
@@ -348,6 +338,8 @@ impl<'s> LeaseDraft<'s> {
 
 #[cfg(test)]
 mod tests {
+    use vaultdb_kv::{LeaseTerms, Ttl};
+
     use super::*;
 
     #[test]

@@ -186,7 +186,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
                 Write::Delete { .. } => (6, 1),
                 Write::Txn(_) => (11, 0),
                 Write::GrantLease(_) => (14, 1),
-                Write::GrantImplicitLease(_) => (14, 2),
+                Write::GrantImplicitLease(_) => (22, 1),
                 Write::SetLeased { pairs, .. } => (15, count(pairs)),
             },
             Command::AdvanceRevision { .. } => (7, 1),

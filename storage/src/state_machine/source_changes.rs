@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use vaultdb_kv::follow::{FollowOutcome, KeyChange, Put};
-use vaultdb_kv::{KeyBounds, KeySet, Revision, Value};
+use vaultdb_kv::{KeyBounds, KeySet, Lease, LeaseState, LeaseTerms, Revision, Ttl, Value};
 
 use super::key_writes::KeyWrites;
 use crate::engine::rocksdb::bulk::BulkWriter;
@@ -111,8 +111,21 @@ pub(super) fn newly_leased_bytes(keys: &KeyWrites<'_>, changes: &[KeyChange]) ->
 }
 
 fn write_event(keys: &mut KeyWrites<'_>, change: &KeyChange) -> Result<(), ReadFailure> {
-    keys.leases.ensure(change.lease());
+    ensure_lease(keys, change);
     keys.write(&change.key, value(change), change.lease())
+}
+
+/// Every lease that a key names must exist.
+fn ensure_lease(keys: &mut KeyWrites<'_>, change: &KeyChange) {
+    let Some(id) = change.lease() else { return };
+    let (ttl, state) = match change.implicit_lease() {
+        Some((_, ttl)) => (ttl, LeaseState::Implicit),
+        None if keys.leases.get(id).is_some() => return,
+        // The lease had ended when the source was asked for it.
+        None => (Ttl::MIN, LeaseState::Ending),
+    };
+    let granted_ms = keys.history.map_or(0, |history| history.time_ms);
+    keys.leases.put(Lease { state, ..Lease::new(LeaseTerms::of_source(id, ttl), granted_ms, 0) });
 }
 
 fn value(change: &KeyChange) -> Option<&Value> {
@@ -147,7 +160,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
         self.touch(change);
         let Some(files) = &mut self.files else { return write_event(self.keys, change) };
         let (key, value, lease) = (&change.key, value(change), change.lease());
-        self.keys.leases.ensure(lease);
+        ensure_lease(self.keys, change);
         let old = match scanned {
             Some((header, old)) => Some(Stub::new(header, old)),
             None => self.keys.overlay.stub(key)?,
@@ -163,10 +176,15 @@ impl<'k, 's> LargeWrite<'k, 's> {
         let (keys, key) = (&mut *self.keys, &change.key);
         let old = keys.overlay.stub(key)?.filter(|old| old.header.exists());
         let record = change.put.as_ref().map(|&Put { ref value, created, version, lease }| Record {
-            header: Header { position: Position::copied(change.revision, number), created, version, lease },
+            header: Header {
+                position: Position::copied(change.revision, number),
+                created,
+                version,
+                lease: lease.id(),
+            },
             value: keys.content(Some(value)),
         });
-        keys.leases.ensure(change.lease());
+        ensure_lease(keys, change);
         keys.leases.move_key(key, old.and_then(|old| old.header.lease), change.lease());
         keys.quotas.count(key, old.map(|old| old.value_bytes as usize), value(change).map(Value::len));
         if let Some(history) = &mut keys.history {

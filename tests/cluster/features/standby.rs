@@ -115,6 +115,26 @@ fn a_standby_that_is_promoted_by_force_has_a_prefix_of_the_history_and_higher_fe
     assert!(lock(&standby)["fence"].as_u64() > old_fence && old_fence > held["fence"].as_u64());
 }
 
+#[test]
+fn the_lease_of_a_write_begins_and_ends_with_its_key_along_a_chain_of_standbys() {
+    let (source, mut middle, last) = (first_cluster(), further_cluster(1), further_cluster(1));
+    source.must_put(0, "copied", "1");
+    follow(&middle, 0, source.etcd_port(0));
+    follow(&last, 0, middle.etcd_port(0));
+    // The second write ends the first lease while the standby cannot ask for it.
+    middle.pause(0);
+    let [_, second] = [(); 2].map(|()| ok(&source.put(0, "session", "cart", "ttl=1h")));
+    middle.resume(0);
+    wait_revision(&last, second["revision"].as_u64().unwrap());
+    for standby in [&middle, &last] {
+        let metrics = standby.ask(0, &Request::get("/metrics")).text();
+        assert!(metrics.contains("\nvaultdb_leases 1\n"), "{metrics}");
+        let lease =
+            ok(&standby.ask(0, &Request::get(format!("/v1/leases/{}", second["lease"].as_str().unwrap()))));
+        assert_eq!(lease["ttl_ms"], 3_600_000);
+    }
+}
+
 /// Writes to the source, and reads that at once from each node of the standby.
 fn assert_never_stale(source: &Cluster, standby: &Cluster) {
     for node in standby.running().into_iter().cycle().take(30) {

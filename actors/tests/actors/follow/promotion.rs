@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use vaultdb_actors::follow::{self, FollowError, Promotion};
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::limits::TTL_SECONDS_MAX;
-use vaultdb_kv::{Health, LeaseId};
+use vaultdb_kv::{version, Command, Health, LeaseId};
 
 use super::control::{assert_conflict, promote};
 use super::standby::{lease, numbered, unreachable, Standby};
@@ -91,6 +91,24 @@ async fn keys_whose_lease_the_source_has_lost_outlive_a_promotion() {
         standby.until_equal().await;
         promote(&standby, force).await.unwrap();
         assert_eq!((standby.leases(), standby.keys().len()), ([orphan].into(), 1));
+    }
+}
+
+#[actix_rt::test]
+async fn a_key_keeps_its_ttl_although_the_source_has_already_ended_its_lease() {
+    for force in [false, true] {
+        let standby = Standby::new().await;
+        standby.node.fake.commit(Command::RaiseVersion { to: version::IMPLICIT_LEASES });
+        standby.source.set(|behavior| behavior.is_vaultdb = true);
+        standby.start().await.unwrap();
+        standby.until_equal().await;
+        for (id, ttl) in (1..=3).map(|id| lease(id, 3_600)) {
+            standby.source.put_with_ttl("session", id, ttl);
+        }
+        standby.until_equal().await;
+        promote(&standby, force).await.unwrap();
+        assert_eq!(standby.leases(), [lease(3, 3_600)].into());
+        assert_eq!(standby.node.fake.store.leases().count(), 1);
     }
 }
 

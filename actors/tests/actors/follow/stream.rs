@@ -15,8 +15,12 @@ async fn until_same_events(standby: &Standby, first: Revision) {
     let (history, mut events, mut next) = (standby.node.fake.store.history(true).unwrap(), Vec::new(), first);
     while next <= history.span().current {
         let read = history.events(next, |_| Interest::Event).unwrap();
-        let of_source =
-            |KeyEvent { key, revision, after, .. }| SourceEvent { key: key.into(), revision, after };
+        let of_source = |KeyEvent { key, revision, after, .. }| SourceEvent {
+            key: key.into(),
+            revision,
+            after,
+            implicit_ttl: None,
+        };
         events.extend(read.events.into_iter().map(of_source));
         next = read.next;
     }

@@ -171,10 +171,12 @@ fn shared_binary(change: &WatchEvent, with_before: bool) -> Option<&Bytes> {
 }
 
 fn json(change: &KeyEvent, with_before: bool) -> Bytes {
-    Wire::Json.encode(&event(change, with_before)).into_boxed_slice().into()
+    // Parsers of JSON may refuse a field that they do not know.
+    let event = Event { implicit_ttl: 0, ..event(change, with_before) };
+    Wire::Json.encode(&event).into_boxed_slice().into()
 }
 
-fn event(KeyEvent { key, revision, before, after, .. }: &KeyEvent, with_before: bool) -> Event {
+fn event(KeyEvent { key, revision, before, after, new_lease, .. }: &KeyEvent, with_before: bool) -> Event {
     let (kind, kv) = match after {
         Some(after) => (EventType::Put, key_value((key.clone(), after.clone()))),
         None => (
@@ -188,5 +190,6 @@ fn event(KeyEvent { key, revision, before, after, .. }: &KeyEvent, with_before: 
         r#type: kind.into(),
         kv: Some(kv),
         prev_kv: before.map(|before| key_value((key.clone(), before.clone()))),
+        implicit_ttl: new_lease.as_ref().map_or(0, |terms| terms.ttl.seconds()),
     }
 }

@@ -97,10 +97,16 @@ impl FakeSource {
                 let after =
                     value.map(|value| Versioned { value: value.into(), revision, created, version, lease });
                 state.keys.extend(after.clone().map(|record| (key.clone(), record)));
-                state.events.push(SourceEvent { key, revision, after });
+                state.events.push(SourceEvent { key, revision, after, implicit_ttl: None });
             }
         });
         self.revision()
+    }
+
+    /// Writes a key with an implicit lease, which the source never lists: a later write has always ended it by then.
+    pub fn put_with_ttl(&self, key: &str, lease: LeaseId, ttl: Ttl) {
+        self.write([(key.to_owned(), Some(String::new()))], Some(lease));
+        self.0.send_modify(|state| state.events.last_mut().unwrap().implicit_ttl = Some(ttl));
     }
 
     /// At the current revision.
