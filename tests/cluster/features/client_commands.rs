@@ -80,8 +80,8 @@ fn a_prefix_is_read_with_its_values() {
 #[test]
 fn leases_are_listed_beyond_one_page_and_revoked_with_their_keys() {
     let cluster = Cluster::start(1);
-    for _ in 0..100 {
-        assert_eq!(cluster.put(0, "other", "", "ttl=1h").status, 200);
+    for number in 0..100 {
+        assert_eq!(cluster.put(0, &format!("other/{number}"), "", "ttl=1h").status, 200);
     }
     let granted = json_of(&cluster, &["lease", "grant", "1h"]);
     let id = granted["lease"].as_str().unwrap();
