@@ -121,7 +121,7 @@ impl WorkerHandle {
         };
         let command = command.by(self.author.clone());
         let committed = self.write(command, Ack::Majority, deadline).await?;
-        self.state.own_writes.acknowledge(committed.applied.revision);
+        self.state.acknowledged.record(committed.applied.revision);
         match committed.applied.result {
             ApplyResult::Refused(Refusal::Denied) => Err(WriteError::Denied),
             ApplyResult::OverQuota(exceeded) => Err(WriteError::OverQuota(exceeded)),

@@ -10,6 +10,7 @@
 //! - `handle.rs` sends them messages, and `api/` builds transactions, leases, locks, watches and backups on that, as well as undo, copies
 //!   and moves (ADR 53).
 
+mod acknowledged;
 mod announcements;
 mod api;
 mod cadence;

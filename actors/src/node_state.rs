@@ -12,7 +12,7 @@ use vaultdb_kv::settings::Setting;
 use vaultdb_kv::{Consistency, Health, ReadError};
 use vaultdb_storage::StateMachine;
 
-use crate::api::own_writes::OwnWrites;
+use crate::acknowledged::Acknowledged;
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
@@ -50,7 +50,7 @@ pub(crate) struct NodeState {
     /// Of the ports for clients.
     pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
-    pub own_writes: OwnWrites,
+    pub acknowledged: Acknowledged,
     pub history_reads: Arc<FairSemaphore>,
     /// One permit for each of `options.shares.answer_bytes`.
     pub answer_bytes: Arc<FairSemaphore>,
@@ -109,7 +109,7 @@ impl NodeState {
             passive,
             connection_limits: RwLock::default(),
             listings: Listings::default(),
-            own_writes: OwnWrites::default(),
+            acknowledged: Acknowledged::default(),
             history_reads: Arc::new(FairSemaphore::new(HISTORY_READS_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
