@@ -1,6 +1,7 @@
 //! Keeps the leases equal to those of the source. Watches show neither grants nor the end of a lease without keys.
 //!
-//! An implicit lease needs none of this: it comes with the event of its first key, and ends with its last key.
+//! Invariant: a lease that has keys ends only once this cluster has all that the source had written when it reported the end. Those
+//! writes may have given the keys another lease, and until they arrive, a promotion must not delete the keys.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -23,16 +24,16 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Questions to the source at once.
 const LOOKUPS_MAX: usize = 64;
 
-/// Called before the changes are proposed.
+/// Called before the changes are proposed. An implicit lease comes with its first event, so the source is not asked for it.
 pub(super) async fn add_new(
     session: &Session<'_>,
     connection: &Connection,
     changes: &[KeyChange],
 ) -> Result<(), Failure> {
-    let without_terms = changes.iter().filter(|change| change.implicit_lease().is_none());
-    let mut ids: BTreeSet<_> = without_terms.filter_map(KeyChange::lease).collect();
+    let without_ttl = changes.iter().filter(|change| change.implicit_lease().is_none());
+    let mut ids: BTreeSet<_> = without_ttl.filter_map(KeyChange::lease).collect();
     ids.retain(|id| local_ttl(session, *id).is_none());
-    update(session, connection, ids).await
+    update(session, connection, ids).await.map(drop)
 }
 
 /// Regularly updates the leases that live on only one side.
@@ -42,10 +43,11 @@ pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Inf
             let (mut ended, mut listed) = list(session, connection).await?;
             // First, since new leases may be refused until there is room for them.
             ended.retain(|id| !listed.contains(id));
-            update(session, connection, ended.clone()).await?;
+            let in_use = update(session, connection, ended.clone()).await?;
             // The id of an orphan may be granted again.
             listed.retain(|id| local_ttl(session, *id).is_none_or(|ttl| ttl == forever()));
             update(session, connection, listed).await?;
+            end_after_catching_up(session, connection, in_use).await?;
             keep_orphans(session, connection, ended).await
         };
         if let Err(failure) = swept.await {
@@ -59,7 +61,8 @@ pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Inf
 pub(super) async fn update_all(session: &Session<'_>, connection: &Connection) -> Result<(), Failure> {
     let (mut ids, mut listed) = list(session, connection).await?;
     ids.append(&mut listed);
-    update(session, connection, ids.clone()).await?;
+    let in_use = update(session, connection, ids.clone()).await?;
+    end_after_catching_up(session, connection, in_use).await?;
     keep_orphans(session, connection, ids).await
 }
 
@@ -123,26 +126,55 @@ async fn list(
     Ok((local, connection.call(STEP_TIMEOUT, connection.client.leases()).await?.into_iter().collect()))
 }
 
+/// Takes over what the source says about these leases. Returns those that have ended there but still have keys here, which stay.
 async fn update(
     session: &Session<'_>,
     connection: &Connection,
     ids: BTreeSet<LeaseId>,
-) -> Result<(), Failure> {
+) -> Result<Vec<LeaseId>, Failure> {
+    let mut in_use = Vec::new();
     // No question is open while an entry is replicated: its time limit would pass.
     for ids in Vec::from_iter(ids).chunks(LEASE_UPDATES_MAX) {
         let mut leases = look_up(connection, ids.iter().copied()).await?;
+        let ended_with_keys = leases.extract_if(.., |(id, ttl)| ttl.is_none() && has_keys(session, *id));
+        in_use.extend(ended_with_keys.map(|(id, _)| id));
         leases.retain(|(id, ttl)| match ttl {
             Some(_) => local_ttl(session, *id) != *ttl,
-            None if local_ttl(session, *id) == Some(forever()) => !has_keys(session, *id),
-            None => {
-                session.standby.replica.store().leases().get(*id).is_some_and(|lease| !lease.is_implicit())
-            }
+            None => session.standby.replica.store().leases().get(*id).is_some(),
         });
-        if !leases.is_empty() {
-            session.propose(FollowStep::SetLeases(leases)).await?;
-        }
+        set_leases(session, leases).await?;
+    }
+    Ok(in_use)
+}
+
+/// Ends the leases that still have keys once this cluster has caught up. The source is then deleting these keys in parts, or has lost
+/// their lease.
+async fn end_after_catching_up(
+    session: &Session<'_>,
+    connection: &Connection,
+    mut ids: Vec<LeaseId>,
+) -> Result<(), Failure> {
+    let is_alive = |id: &LeaseId| local_ttl(session, *id).is_some_and(|ttl| ttl != forever());
+    ids.retain(is_alive);
+    if ids.is_empty() {
+        return Ok(());
+    }
+    session.standby.catch_up(connection.head().await?.revision).await?;
+    ids.retain(is_alive);
+    for ids in ids.chunks(LEASE_UPDATES_MAX) {
+        // A client may have granted one of the ids again meanwhile.
+        let mut leases = look_up(connection, ids.iter().copied()).await?;
+        leases.retain(|(_, ttl)| ttl.is_none());
+        set_leases(session, leases).await?;
     }
     Ok(())
+}
+
+async fn set_leases(session: &Session<'_>, leases: Vec<SourceLease>) -> Result<(), Failure> {
+    if leases.is_empty() {
+        return Ok(());
+    }
+    session.propose(FollowStep::SetLeases(leases)).await
 }
 
 fn forever() -> Ttl {

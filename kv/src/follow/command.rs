@@ -57,7 +57,6 @@ pub enum FollowStep {
         changes: Vec<KeyChange>,
     },
     /// A lease that has ended is kept while it has keys. A lease that a key names counts as ended until it is set.
-    /// An implicit lease ends only with its keys.
     SetLeases(#[serde(deserialize_with = "decode::list::<LEASE_UPDATES_MAX, _, _>")] Vec<SourceLease>),
     /// Create it with [`FollowStep::halt`].
     Halt {

@@ -290,8 +290,6 @@ impl FollowWrites<'_, '_, '_> {
         }
         for &(id, ttl) in source_leases {
             match (ttl, leases.get(id).cloned()) {
-                // The source has ended it with a write that may still be on its way. Until then, its key has the whole TTL.
-                (None, Some(known)) if known.is_implicit() => {}
                 (Some(ttl), Some(known)) if known.terms.ttl == ttl && !known.is_ending() => {}
                 (Some(ttl), _) => leases.put(Lease::new(LeaseTerms::of_source(id, ttl), time_ms, log_index)),
                 (None, Some(_)) if leases.key_count(id) == 0 => leases.remove(id),

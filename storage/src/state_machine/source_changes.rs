@@ -118,13 +118,12 @@ fn write_event(keys: &mut KeyWrites<'_>, change: &KeyChange) -> Result<(), ReadF
 /// Every lease that a key names must exist.
 fn ensure_lease(keys: &mut KeyWrites<'_>, change: &KeyChange) {
     let Some(id) = change.lease() else { return };
-    let (ttl, state) = match change.implicit_lease() {
-        Some((_, ttl)) => (ttl, LeaseState::Implicit),
+    let (ttl, state, granted_ms) = match change.implicit_lease() {
+        Some((_, ttl)) => (ttl, LeaseState::Implicit, keys.history.map_or(0, |history| history.time_ms)),
         None if keys.leases.get(id).is_some() => return,
-        // The lease had ended when the source was asked for it.
-        None => (Ttl::MIN, LeaseState::Ending),
+        // The lease had ended when the source was asked for it. The archive recognizes this stand-in by its missing time.
+        None => (Ttl::MIN, LeaseState::Ending, 0),
     };
-    let granted_ms = keys.history.map_or(0, |history| history.time_ms);
     keys.leases.put(Lease { state, ..Lease::new(LeaseTerms::of_source(id, ttl), granted_ms, 0) });
 }
 

@@ -95,21 +95,28 @@ async fn keys_whose_lease_the_source_has_lost_outlive_a_promotion() {
 }
 
 #[actix_rt::test]
-async fn a_key_keeps_its_ttl_although_the_source_has_already_ended_its_lease() {
-    for force in [false, true] {
-        let standby = Standby::new().await;
-        standby.node.fake.commit(Command::RaiseVersion { to: version::IMPLICIT_LEASES });
-        standby.source.set(|behavior| behavior.is_vaultdb = true);
-        standby.start().await.unwrap();
-        standby.until_equal().await;
-        for (id, ttl) in (1..=3).map(|id| lease(id, 3_600)) {
-            standby.source.put_with_ttl("session", id, ttl);
-        }
-        standby.until_equal().await;
-        promote(&standby, force).await.unwrap();
-        assert_eq!(standby.leases(), [lease(3, 3_600)].into());
-        assert_eq!(standby.node.fake.store.leases().count(), 1);
+async fn a_forced_promotion_keeps_the_keys_whose_next_write_has_not_arrived() {
+    let standby = Standby::new().await;
+    standby.node.fake.commit(Command::RaiseVersion { to: version::IMPLICIT_LEASES });
+    let [copied, replaced, streamed, unused] = [1, 2, 3, 4].map(|id| lease(id, 3_600));
+    standby.source.set(|behavior| behavior.is_vaultdb = true);
+    standby.source.set(|behavior| behavior.leases = [copied].into());
+    write_leased(&standby, 1, Some("v"));
+    standby.start().await.unwrap();
+    standby.until_equal().await;
+    for (id, ttl) in [replaced, streamed] {
+        standby.source.put_with_ttl("session", id, ttl);
     }
+    standby.until_equal().await;
+
+    // The source writes both keys again, which ends their leases. The standby's next comparison of leases finds only that.
+    standby.source.set(|behavior| behavior.watches_hang = true);
+    standby.source.put("session", "permanent");
+    standby.source.write(numbered(1..2, Some("permanent")), None);
+    standby.source.set(|behavior| behavior.leases = [unused].into());
+    until("the leases are compared", || async { standby.leases().contains_key(&unused.0) }).await;
+    promote(&standby, true).await.unwrap();
+    assert_eq!(standby.leases(), [copied, streamed, unused].into());
 }
 
 #[actix_rt::test]
