@@ -1,7 +1,7 @@
 //! Keeps the leases equal to those of the source. Watches show neither grants nor the end of a lease without keys.
 //!
-//! Invariant: a lease that has keys ends only once this cluster has all that the source had written when it reported the end. Those
-//! writes may have given the keys another lease, and until they arrive, a promotion must not delete the keys.
+//! Invariant: while the cluster follows, a known lease that has keys does not end. The source may have given the keys another lease in
+//! a write that has not arrived, and a forced promotion must not delete them.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -43,12 +43,11 @@ pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Inf
             let (mut ended, mut listed) = list(session, connection).await?;
             // First, since new leases may be refused until there is room for them.
             ended.retain(|id| !listed.contains(id));
-            let in_use = update(session, connection, ended.clone()).await?;
+            let ended_with_keys = update(session, connection, ended).await?;
             // The id of an orphan may be granted again.
             listed.retain(|id| local_ttl(session, *id).is_none_or(|ttl| ttl == forever()));
             update(session, connection, listed).await?;
-            end_after_catching_up(session, connection, in_use).await?;
-            keep_orphans(session, connection, ended).await
+            keep_orphans(session, connection, ended_with_keys).await
         };
         if let Err(failure) = swept.await {
             log::warn!("cannot compare the leases with those of the source: {failure} (retrying)");
@@ -57,13 +56,19 @@ pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Inf
     }
 }
 
-/// Also finds a lease that was granted again with another TTL.
+/// Prepares a promotion without force. Unlike the sweep, this finds a lease that was granted again with another TTL, and ends leases
+/// that have keys.
 pub(super) async fn update_all(session: &Session<'_>, connection: &Connection) -> Result<(), Failure> {
     let (mut ids, mut listed) = list(session, connection).await?;
     ids.append(&mut listed);
-    let in_use = update(session, connection, ids.clone()).await?;
-    end_after_catching_up(session, connection, in_use).await?;
-    keep_orphans(session, connection, ids).await
+    let mut ended = update(session, connection, ids).await?;
+    keep_orphans(session, connection, ended.clone()).await?;
+    ended.retain(|id| !is_orphan(session, *id));
+    if !ended.is_empty() {
+        // Any key that is left after this belongs to a large lease, which a VaultDB ends in parts. The promoted cluster finishes that.
+        catch_up(session, connection).await?;
+    }
+    set_all(session, ended, None).await
 }
 
 /// What the source says about these leases, in any order.
@@ -77,24 +82,34 @@ pub(super) async fn look_up(
     stream::iter(ids).map(ask).buffer_unordered(LOOKUPS_MAX).try_collect().await
 }
 
-/// etcd can forget a lease and keep its keys for ever; 3.4 does so with negative ids when it restarts. A promotion would delete
-/// the keys of an ended lease, so such a lease gets the longest TTL. A VaultDB deletes them in parts, but always does.
+/// etcd can forget a lease and keep its keys for ever; 3.4 does so with negative ids when it restarts. The keys must not expire after a
+/// promotion either, so such a lease gets the longest TTL.
 async fn keep_orphans(
     session: &Session<'_>,
     connection: &Connection,
-    mut ids: BTreeSet<LeaseId>,
+    mut ended: Vec<LeaseId>,
 ) -> Result<(), Failure> {
-    let is_orphan = |id: &LeaseId| local_ttl(session, *id).is_none() && has_keys(session, *id);
-    ids.retain(is_orphan);
-    if ids.is_empty() || connection.first_head.is_vaultdb {
+    ended.retain(|id| !is_orphan(session, *id));
+    if ended.is_empty() || connection.first_head.is_vaultdb {
         return Ok(());
     }
-    // etcd ends a lease and deletes its keys in one step, so this revision has the deletes if there are any.
-    session.standby.catch_up(connection.head().await?.revision).await?;
-    let orphans: Vec<_> = ids.into_iter().filter(is_orphan).map(|id| (id, Some(forever()))).collect();
-    for leases in orphans.chunks(LEASE_UPDATES_MAX) {
-        session.propose(FollowStep::SetLeases(leases.to_vec())).await?;
-        log::warn!("the source has lost the lease {} but keeps its keys: they will not expire", leases[0].0);
+    // etcd ends a lease and deletes its keys in one step, so this brings the deletes if there are any.
+    catch_up(session, connection).await?;
+    ended.retain(|id| has_keys(session, *id));
+    if let Some(first) = ended.first() {
+        log::warn!("the source has lost the lease {first} but keeps its keys: they will not expire");
+    }
+    set_all(session, ended, Some(forever())).await
+}
+
+/// Waits until this cluster has all that the source has written by now.
+async fn catch_up(session: &Session<'_>, connection: &Connection) -> Result<(), Failure> {
+    session.standby.catch_up(connection.head().await?.revision).await
+}
+
+async fn set_all(session: &Session<'_>, ids: Vec<LeaseId>, ttl: Option<Ttl>) -> Result<(), Failure> {
+    for ids in ids.chunks(LEASE_UPDATES_MAX) {
+        session.propose(FollowStep::SetLeases(ids.iter().map(|id| (*id, ttl)).collect())).await?;
     }
     Ok(())
 }
@@ -126,59 +141,36 @@ async fn list(
     Ok((local, connection.call(STEP_TIMEOUT, connection.client.leases()).await?.into_iter().collect()))
 }
 
-/// Takes over what the source says about these leases. Returns those that have ended there but still have keys here, which stay.
+/// Takes over what the source says about these leases. Those that have ended there but still have keys here stay as they
+/// are, and are returned.
 async fn update(
     session: &Session<'_>,
     connection: &Connection,
     ids: BTreeSet<LeaseId>,
 ) -> Result<Vec<LeaseId>, Failure> {
-    let mut in_use = Vec::new();
+    let mut ended_with_keys = Vec::new();
     // No question is open while an entry is replicated: its time limit would pass.
     for ids in Vec::from_iter(ids).chunks(LEASE_UPDATES_MAX) {
         let mut leases = look_up(connection, ids.iter().copied()).await?;
-        let ended_with_keys = leases.extract_if(.., |(id, ttl)| ttl.is_none() && has_keys(session, *id));
-        in_use.extend(ended_with_keys.map(|(id, _)| id));
+        let in_use = leases.extract_if(.., |(id, ttl)| ttl.is_none() && has_keys(session, *id));
+        ended_with_keys.extend(in_use.map(|(id, _)| id));
         leases.retain(|(id, ttl)| match ttl {
             Some(_) => local_ttl(session, *id) != *ttl,
             None => session.standby.replica.store().leases().get(*id).is_some(),
         });
-        set_leases(session, leases).await?;
+        if !leases.is_empty() {
+            session.propose(FollowStep::SetLeases(leases)).await?;
+        }
     }
-    Ok(in_use)
-}
-
-/// Ends the leases that still have keys once this cluster has caught up. The source is then deleting these keys in parts, or has lost
-/// their lease.
-async fn end_after_catching_up(
-    session: &Session<'_>,
-    connection: &Connection,
-    mut ids: Vec<LeaseId>,
-) -> Result<(), Failure> {
-    let is_alive = |id: &LeaseId| local_ttl(session, *id).is_some_and(|ttl| ttl != forever());
-    ids.retain(is_alive);
-    if ids.is_empty() {
-        return Ok(());
-    }
-    session.standby.catch_up(connection.head().await?.revision).await?;
-    ids.retain(is_alive);
-    for ids in ids.chunks(LEASE_UPDATES_MAX) {
-        // A client may have granted one of the ids again meanwhile.
-        let mut leases = look_up(connection, ids.iter().copied()).await?;
-        leases.retain(|(_, ttl)| ttl.is_none());
-        set_leases(session, leases).await?;
-    }
-    Ok(())
-}
-
-async fn set_leases(session: &Session<'_>, leases: Vec<SourceLease>) -> Result<(), Failure> {
-    if leases.is_empty() {
-        return Ok(());
-    }
-    session.propose(FollowStep::SetLeases(leases)).await
+    Ok(ended_with_keys)
 }
 
 fn forever() -> Ttl {
     Ttl::covering(Duration::from_secs(TTL_SECONDS_MAX))
+}
+
+fn is_orphan(session: &Session<'_>, id: LeaseId) -> bool {
+    local_ttl(session, id) == Some(forever())
 }
 
 fn has_keys(session: &Session<'_>, id: LeaseId) -> bool {
