@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::{stream, StreamExt, TryStreamExt};
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use vaultdb_kv::follow::{FollowStep, KeyChange, SourceLease};
 use vaultdb_kv::limits::{LEASE_UPDATES_MAX, TTL_SECONDS_MAX};
 use vaultdb_kv::{LeaseId, Ttl};
@@ -21,6 +21,8 @@ use super::standby::STEP_TIMEOUT;
 
 /// A forced promotion loses the leases without keys that were granted since the last sweep.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// A sweep waits this long for the cluster to catch up with an etcd.
+const ORPHAN_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Questions to the source at once.
 const LOOKUPS_MAX: usize = 64;
 
@@ -47,7 +49,10 @@ pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Inf
             // The id of an orphan may be granted again.
             listed.retain(|id| local_ttl(session, *id).is_none_or(|ttl| ttl == forever()));
             update(session, connection, listed).await?;
-            keep_orphans(session, connection, ended_with_keys).await
+            // A cluster that lags must go on comparing its leases, so the orphans may have to wait for a later sweep.
+            timeout(ORPHAN_WAIT_MAX, keep_orphans(session, connection, ended_with_keys))
+                .await
+                .unwrap_or(Ok(()))
         };
         if let Err(failure) = swept.await {
             log::warn!("cannot compare the leases with those of the source: {failure} (retrying)");
