@@ -13,6 +13,7 @@ use vaultdb_consensus::bootstrap::{BootOptions, Restorer};
 use vaultdb_consensus::{NodeOptions, RaftOptions, Site};
 use vaultdb_edge::{EdgeOptions, PortOptions};
 use vaultdb_etcd::{EtcdConnector, EtcdOptions};
+use vaultdb_kv::disk::DiskSettings;
 use vaultdb_kv::{DiskBudget, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
 use vaultdb_web::WebOptions;
@@ -49,10 +50,8 @@ impl NodeSetup<'_> {
     pub fn actor_options(self) -> Options {
         let Self { config, memory, security, etcd } = self;
         let base = Options::new(config, memory.shares);
-        let space = |dir| SpaceOptions {
-            quota_bytes: etcd.and_then(|etcd| etcd.quota_bytes),
-            ..SpaceOptions::new(dir, config.disk_free_bytes_min, config.ballast_bytes)
-        };
+        let quota_bytes = etcd.and_then(|etcd| etcd.quota_bytes);
+        let space = |dir| SpaceOptions::new(dir, DiskSettings { quota_bytes, ..disk_settings(config) });
         Options {
             memory: memory.budget,
             data_dir: config.disk_dir(),
@@ -195,6 +194,14 @@ impl NodeSetup<'_> {
 /// The addresses that other nodes dial.
 pub fn member_addr(config: &Config) -> MemberAddr {
     MemberAddr { raft: config.advertise_raddr.clone(), http: config.advertise_haddr.clone() }
+}
+
+pub fn disk_settings(config: &Config) -> DiskSettings {
+    DiskSettings {
+        free_bytes_min: config.disk_free_bytes_min,
+        ballast_bytes: config.ballast_bytes,
+        quota_bytes: None,
+    }
 }
 
 pub fn store_options(shares: &MemoryShares) -> StoreOptions {

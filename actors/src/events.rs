@@ -67,7 +67,8 @@ impl EventRing {
             | EventKind::SteppedAside
             | EventKind::FaultInjected
             | EventKind::PeerUnreachable
-            | EventKind::ReadOnly => log::Level::Warn,
+            | EventKind::ReadOnly
+            | EventKind::HistoryDiscarded => log::Level::Warn,
             _ => log::Level::Info,
         };
         let separator = if detail.is_empty() { "" } else { ": " };

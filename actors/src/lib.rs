@@ -64,7 +64,6 @@ pub use continuous_backup::{BackupProgress, BackupReport, BackupStatus};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};
 pub use handle::WorkerHandle;
-pub use health_monitor::disk_space::spare_disk_bytes;
 pub use memory_budget::{MemoryBudget, MemorySource};
 pub use node_handle::NodeHandle;
 pub use options::{Options, SpaceOptions, STREAMED_LISTINGS_MAX};

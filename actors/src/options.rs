@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use vaultdb_config::{Config, HealthOptions, MemoryShares};
 use vaultdb_consensus::bootstrap::Notice;
+use vaultdb_kv::disk::DiskSettings;
 use vaultdb_kv::limits::LEASES_MAX;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults, Limits, NodeMode};
 use vaultdb_tls::Certificates;
@@ -121,25 +122,19 @@ impl Options {
     }
 }
 
-/// When a nearly full disk makes the node refuse data.
+/// How a node measures and divides its disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpaceOptions {
     /// Must exist.
     pub data_dir: PathBuf,
-    /// With less free space than this, or than a twentieth of the filesystem if that is less, besides what the store needs
-    /// for its compactions, writes that set a value are refused. 0 disables both this and the ballast.
-    pub free_bytes_min: u64,
-    /// Largest size of the ballast file; 0: none.
-    pub ballast_bytes: u64,
-    /// While the store is larger, writes that set a value are refused.
-    pub quota_bytes: Option<u64>,
+    pub settings: DiskSettings,
     /// Longest time between two measurements; a burst of writes triggers one earlier.
     pub interval: Duration,
 }
 
 impl SpaceOptions {
     /// Measures at least once a second.
-    pub fn new(data_dir: PathBuf, free_bytes_min: u64, ballast_bytes: u64) -> Self {
-        Self { data_dir, free_bytes_min, ballast_bytes, quota_bytes: None, interval: Duration::from_secs(1) }
+    pub fn new(data_dir: PathBuf, settings: DiskSettings) -> Self {
+        Self { data_dir, settings, interval: Duration::from_secs(1) }
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use vaultdb_consensus::api::ClusterStatus;
 use vaultdb_consensus::write_latency::WriteTimes;
 use vaultdb_consensus::IntegrityStatus;
-use vaultdb_kv::{DiskUsage, Health};
+use vaultdb_kv::{DiskPlan, Health};
 use vaultdb_storage::StoreStats;
 
 use crate::cluster_settings::SettingStatus;
@@ -44,9 +44,7 @@ pub struct NodeStatus {
     pub integrity: Option<IntegrityStatus>,
     pub health: HealthReport,
     /// Space on the filesystem of the data directory; `None` if the node keeps everything in memory.
-    pub disk: Option<DiskUsage>,
-    /// What may still be used of it before writes are refused.
-    pub disk_room_bytes: Option<u64>,
+    pub disk: Option<DiskPlan>,
     /// Writes are also refused while the store is larger.
     pub quota_bytes: Option<u64>,
     pub memory: MemoryBudget,
@@ -177,8 +175,10 @@ pub enum EventKind {
     FaultInjected,
     FaultCleared,
     Stopped,
-    /// Writes that set a value are refused because the disk is nearly full.
+    /// The node has no room for new values.
     ReadOnly,
+    /// The leader has shortened the history for lack of disk space.
+    HistoryDiscarded,
     LeaderChanged,
     PeerUnreachable,
     PeerBack,
@@ -208,6 +208,7 @@ impl EventKind {
             EventKind::FaultCleared => "fault_cleared",
             EventKind::Stopped => "stopped",
             EventKind::ReadOnly => "read_only",
+            EventKind::HistoryDiscarded => "history_discarded",
             EventKind::LeaderChanged => "leader_changed",
             EventKind::PeerUnreachable => "peer_unreachable",
             EventKind::PeerBack => "peer_back",

@@ -96,7 +96,7 @@ impl Context {
     }
 
     pub fn health(&self) -> Health {
-        let is_full = self.disk_budget.usage().is_some_and(|usage| usage.read_only);
+        let is_full = !self.disk_budget.plan().is_open();
         let alarms = Alarms { is_full, is_corrupt: self.store.damage().is_some() };
         Health { alarms, applied: *self.applied.borrow() }
     }

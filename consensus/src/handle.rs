@@ -77,11 +77,11 @@ impl Consensus {
         deadline: Instant,
     ) -> Vec<Result<Committed, ProposeError>> {
         let count = batch.len();
-        let proposer = self.running.proposer.clone();
-        let commands = submitted(batch.into_iter().map(SharedCommand::new), since);
+        let running = self.running.clone();
+        let commands = submitted(batch.into_iter().map(SharedCommand::new), since).collect();
         // The answers arrive one by one. On the consensus runtime, the caller's thread is woken only once.
         let proposed =
-            self.running.context.runtime.spawn(async move { proposer.propose(commands, deadline).await });
+            self.running.context.runtime.spawn(async move { running.propose(commands, deadline).await });
         proposed.await.unwrap_or_else(|_| {
             vec![Err(ProposeError::Unknown { reason: "the consensus thread ended".into() }); count]
         })
@@ -108,7 +108,7 @@ impl Consensus {
         batch: Vec<Arc<Command>>,
         deadline: Instant,
     ) -> Vec<Result<LogId, ProposeError>> {
-        self.running.early_ack.accept(batch.into_iter().map(SharedCommand::new), deadline).await
+        self.running.accept(batch.into_iter().map(SharedCommand::new).collect(), deadline).await
     }
 
     /// Like [`Consensus::accept`], on the leader.

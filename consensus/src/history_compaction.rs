@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
+use vaultdb_kv::disk::SHARE_BYTES_MIN;
 use vaultdb_kv::follow::Phase;
-use vaultdb_kv::{unix_ms, version, Command, DiskBudget, HistorySpan, Revision};
+use vaultdb_kv::{unix_ms, version, Command, HistorySpan, Revision};
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
 use crate::context::Context;
@@ -17,17 +18,12 @@ use crate::log_entry::SharedCommand;
 use crate::options::HistoryOptions;
 use crate::tasks::spawn_blocking;
 use crate::write::propose::Proposer;
+use crate::write::space_ledger::{HistorySpace, SpaceLedger};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Compactions by age during one retention time: one a minute by default.
 const STEPS_PER_RETENTION: u32 = 60;
-/// What the history may hold while new values are refused, so that deleting keys frees space.
-const LOW_SPACE_BYTES_MAX: u64 = 2 << 20;
-/// Unless a client keeps it, the readable history takes at most this part of the room on the disk.
-const ROOM_DIVISOR: u64 = 2;
-/// The history that a client keeps may take the free space divided by this. As much again may wait for its cleanup.
-const FREE_SPACE_DIVISOR: u64 = 2;
 /// Lets reads and watches that began before a compaction finish.
 const CLEANUP_DELAY: Duration = Duration::from_secs(3);
 
@@ -35,7 +31,7 @@ const CLEANUP_DELAY: Duration = Duration::from_secs(3);
 pub async fn compact_history(
     context: Arc<Context>,
     proposer: Arc<Proposer>,
-    disk: Arc<DiskBudget>,
+    ledger: Arc<SpaceLedger>,
     options: HistoryOptions,
 ) {
     let mut ages = Ages::default();
@@ -48,13 +44,16 @@ pub async fn compact_history(
         drop(history);
         let options = options.with(&context.store.settings());
         let expired = ages.advance(Instant::now(), span.current, Duration::from_millis(options.retention_ms));
-        let limits = Limits::new(options, expired, &disk, by_client);
+        let limits = Limits::new(options, expired, ledger.history_space(), by_client);
         if !context.is_leader() || checked == Some((span, limits)) {
             continue;
         }
-        let Some(revision) = blocking(&context, move |history| limits.target(history)).await else {
+        let targets =
+            move |history: &History<'_>| Ok((limits.by_settings(history)?, limits.by_space(history)?));
+        let Some((by_settings, by_space)) = blocking(&context, targets).await else {
             continue;
         };
+        let revision = by_settings.max(by_space);
         // The revisions of a standby are those of its source.
         let revision = match context.store.follow().phase() {
             Phase::None => revision,
@@ -64,11 +63,8 @@ pub async fn compact_history(
             checked = Some((span, limits));
             continue;
         }
-        if by_client {
-            log::warn!(
-                "compacting history that a client keeps, because the disk has no space for it: \
-                 enlarge the disk, or let the client compact more often"
-            );
+        if by_space > by_settings {
+            context.disk_budget.note_discarded_history(revision);
         }
         let command = compaction(revision, span, context.store.applied().version);
         // After a failure, the next check comes to the same conclusion.
@@ -122,43 +118,48 @@ async fn blocking<T: Send + 'static>(
 struct Limits {
     /// Earlier revisions are too old.
     expired: Revision,
-    /// Kept whatever their age.
+    /// This many revisions are kept whatever their age.
     revisions_min: u64,
-    /// Wins over both.
+    /// This size wins over both.
     readable_bytes_max: u64,
-    /// New values are refused. The values that events have replaced then count as well.
-    is_disk_full: bool,
+    space: HistorySpace,
 }
 
 impl Limits {
     /// `expired` was current a retention time ago. `by_client`: a client compacts regularly.
-    fn new(options: HistoryOptions, expired: Revision, disk: &DiskBudget, by_client: bool) -> Self {
-        // The other half is for compacted history that waits for its cleanup.
-        let half = options.bytes_max / 2;
-        let is_disk_full = disk.refuses_values();
-        let own_bytes_max = half.min(disk.share_of_room(ROOM_DIVISOR));
-        let (expired, readable_bytes_max) = if is_disk_full {
-            (Revision::MAX, half.min(LOW_SPACE_BYTES_MAX))
-        } else if by_client {
-            (0, own_bytes_max.max(disk.usage().map_or(0, |usage| usage.free_bytes / FREE_SPACE_DIVISOR)))
-        } else {
-            (expired, own_bytes_max)
-        };
-        Self { expired, revisions_min: options.revisions_min, readable_bytes_max, is_disk_full }
+    fn new(options: HistoryOptions, expired: Revision, space: HistorySpace, by_client: bool) -> Self {
+        // The other half of the size is for compacted history that waits for its cleanup.
+        let (expired, readable_bytes_max) =
+            if by_client { (0, u64::MAX) } else { (expired, options.bytes_max / 2) };
+        Self { expired, revisions_min: options.revisions_min, readable_bytes_max, space }
     }
 
-    /// The compaction revision that they ask for. It may be the next revision.
-    fn target(self, history: &History<'_>) -> Result<Revision, ReadFailure> {
+    /// Returns the compaction revision that the settings ask for.
+    fn by_settings(self, history: &History<'_>) -> Result<Revision, ReadFailure> {
+        let by_age = self.expired.min(history.span().current.saturating_sub(self.revisions_min));
+        Ok(by_age.max(by_size(history, self.readable_bytes_max)?))
+    }
+
+    /// Returns the compaction revision that the disks of the voters ask for. It may be the next revision.
+    fn by_space(self, history: &History<'_>) -> Result<Revision, ReadFailure> {
         let HistorySpan { oldest, current } = history.span();
-        if self.is_disk_full && history.holds_more(oldest, LOW_SPACE_BYTES_MAX)? {
-            return Ok(current + u64::from(history.holds_more(current, LOW_SPACE_BYTES_MAX)?));
+        // Without any room, the values that the events have replaced count as well. So deleting keys frees their space.
+        let has_no_room = self.space.bytes_max <= SHARE_BYTES_MIN;
+        let freed_from = if has_no_room { Some(oldest) } else { self.space.deleted_from };
+        if let Some(from) = freed_from {
+            if history.holds_more(from.max(oldest), SHARE_BYTES_MIN)? {
+                return Ok(current + u64::from(history.holds_more(current, SHARE_BYTES_MIN)?));
+            }
         }
-        let by_size = match history.bytes_from(oldest)? > self.readable_bytes_max {
-            // A fifth more than necessary, so that this does not repeat at each check.
-            true => history.revision_leaving(self.readable_bytes_max / 5 * 4)?,
-            false => 0,
-        };
-        Ok(self.expired.min(current.saturating_sub(self.revisions_min)).max(by_size))
+        by_size(history, self.space.bytes_max)
+    }
+}
+
+fn by_size(history: &History<'_>, bytes_max: u64) -> Result<Revision, ReadFailure> {
+    match history.bytes_from(history.span().oldest)? > bytes_max {
+        // A fifth more than necessary, so that this does not repeat at each check.
+        true => history.revision_leaving(bytes_max / 5 * 4),
+        false => Ok(0),
     }
 }
 
@@ -185,7 +186,7 @@ impl Ages {
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::{DiskThresholds, DiskUsage, Key};
+    use vaultdb_kv::Key;
     use vaultdb_storage::{LogId, Op, StateMachine, StoreOptions};
 
     use super::*;
@@ -214,44 +215,46 @@ mod tests {
         store
     }
 
-    fn disk(free_bytes: u64, read_only: bool) -> DiskBudget {
-        let disk = DiskBudget::default();
-        let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only };
-        disk.record(usage, DiskThresholds { read_only: 0, resume: 0 });
-        disk
+    fn space(bytes_max: u64, deleted_from: Option<Revision>) -> HistorySpace {
+        HistorySpace { bytes_max, deleted_from }
     }
 
     #[test]
     fn only_the_disk_limits_what_a_client_keeps() {
-        let (store, options) = (
-            store(),
-            HistoryOptions { revisions_min: 0, bytes_max: 10_000_000, ..HistoryOptions::default() },
-        );
-        let target = |disk| {
-            Limits::new(options, 101, &disk, true)
-                .target(&store.history(true).expect("begun"))
-                .expect("in memory")
+        let store = store();
+        let history = store.history(true).expect("begun");
+        let options = HistoryOptions { revisions_min: 0, bytes_max: 1, ..HistoryOptions::default() };
+        let targets = |space| {
+            let limits = Limits::new(options, 101, space, true);
+            (limits.by_settings(&history).expect("in memory"), limits.by_space(&history).expect("in memory"))
         };
-        assert_eq!(target(disk(20_000_000, false)), 0);
-        assert_eq!(target(disk(15_000_000, false)), 42);
-        assert_eq!(target(DiskBudget::default()), 62, "never less than without a client");
-        assert_eq!(target(disk(1_000_000, false)), 86);
-        assert_eq!(target(disk(1_000_000, true)), 101);
+        assert_eq!(targets(space(10_000_000, None)), (0, 0));
+        assert_eq!(targets(space(7_500_000, None)), (0, 42));
+        assert_eq!(targets(space(SHARE_BYTES_MIN, None)), (0, 101));
+    }
+
+    #[test]
+    fn only_large_deletes_end_a_history_that_has_room() {
+        let store = store();
+        let target = |deleted_from| {
+            let limits = Limits::new(HistoryOptions::default(), 0, space(u64::MAX, deleted_from), false);
+            limits.by_space(&store.history(true).expect("begun")).expect("in memory")
+        };
+        assert_eq!([None, Some(102), Some(100), Some(70)].map(target), [0, 0, 0, 101]);
     }
 
     #[test]
     fn size_wins_over_count_and_count_over_age() {
         let store = store();
-        let target = |revisions_min, bytes_max, expired, is_low| {
+        let target = |revisions_min, bytes_max, expired| {
             let options = HistoryOptions { revisions_min, bytes_max, ..HistoryOptions::default() };
-            let limits = Limits::new(options, expired, &disk(1 << 30, is_low), false);
-            limits.target(&store.history(true).expect("begun")).expect("in memory")
+            let limits = Limits::new(options, expired, space(u64::MAX, None), false);
+            limits.by_settings(&store.history(true).expect("begun")).expect("in memory")
         };
-        assert_eq!(target(10, 20_000_000, 0, false), 0);
-        assert_eq!(target(10, 20_000_000, 50, false), 50);
-        assert_eq!(target(70, 20_000_000, 50, false), 31);
-        assert_eq!(target(70, 10_000_000, 50, false), 62);
-        assert_eq!(target(70, 1, 50, false), 101);
-        assert_eq!(target(70, 20_000_000, 0, true), 101);
+        assert_eq!(target(10, 20_000_000, 0), 0);
+        assert_eq!(target(10, 20_000_000, 50), 50);
+        assert_eq!(target(70, 20_000_000, 50), 31);
+        assert_eq!(target(70, 10_000_000, 50), 62);
+        assert_eq!(target(70, 1, 50), 101);
     }
 }

@@ -54,7 +54,6 @@ mod split_brain;
 mod start;
 mod status;
 mod stores;
-mod stranded;
 pub mod tasks;
 pub mod transport;
 mod value_conversion;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use vaultdb_kv::DiskBudget;
 use vaultdb_storage::log::LogStore;
 
 use crate::context::Context;
@@ -15,7 +14,6 @@ use crate::log_entry::LogPayload;
 use crate::options::RaftOptions;
 use crate::raft::type_config::{index_of, TypeConfig};
 use crate::snapshot::transfers::Transfers;
-use crate::stranded::{Lag, Stranded};
 
 /// The log grows little meanwhile, compared with what is kept.
 const CHECK_INTERVAL_MS: u64 = 200;
@@ -28,10 +26,6 @@ const TRANSFER_DIVISOR: u64 = 2;
 /// least this much.
 const SURPLUS_DIVISOR: u64 = 8;
 const SURPLUS_BYTES_MIN: u64 = 64 << 20;
-/// The entries after the snapshot, and those that are kept from before it, each take at most this part of the free space.
-const FREE_DIVISOR: u64 = 16;
-/// The same for the entries that are kept while a member catches up.
-const CATCH_UP_FREE_DIVISOR: u64 = 4;
 
 /// Decides how far the log is purged. All fields are log indexes.
 #[derive(Debug, Clone)]
@@ -42,8 +36,6 @@ struct Bounds {
     by_count: u64,
     /// First entry to keep by their bytes.
     by_bytes: u64,
-    /// The last entry that must go so that the stranded members get a snapshot, or 0.
-    stranded_upto: u64,
     /// The last entries of members that are catching up and need the next ones.
     awaited: Vec<u64>,
     /// Entries before this one are not kept for them.
@@ -54,7 +46,7 @@ struct Bounds {
 
 impl Bounds {
     fn purge_upto(&self) -> Option<u64> {
-        let keep_from = self.by_count.max(self.by_bytes).max(self.stranded_upto + 1).min(self.snapshot + 1);
+        let keep_from = self.by_count.max(self.by_bytes).min(self.snapshot + 1);
         // A member whose next entry is already purged needs a snapshot anyway.
         let needed = self.awaited.iter().filter(|last| **last >= self.purged).map(|last| last + 1).min();
         let needed = needed.map_or(u64::MAX, |needed| needed.max(self.awaited_from));
@@ -76,8 +68,6 @@ pub async fn compact_log(
     context: Arc<Context>,
     log: Arc<dyn LogStore<LogPayload>>,
     transfers: Arc<Transfers>,
-    stranded: Arc<Stranded>,
-    disk_budget: Arc<DiskBudget>,
     options: RaftOptions,
 ) {
     let mut requested = 0;
@@ -91,26 +81,24 @@ pub async fn compact_log(
         let version = context.store.applied().version;
         let is_outdated = current.as_ref().is_some_and(|current| current.meta().applied.version < version);
         let unsaved_bytes = since_snapshot.saturating_sub(log.bytes_after(applied));
-        let since_last_bytes = options.snapshot_bytes_since_last.min(disk_budget.share_of_free(FREE_DIVISOR));
-        let to_keep_bytes = options.snapshot_bytes_to_keep.min(disk_budget.share_of_free(FREE_DIVISOR));
+        let disk = context.disk_budget.plan();
+        let since_last_bytes = options.snapshot_bytes_since_last.min(disk.log_bytes);
+        let to_keep_bytes = options.snapshot_bytes_to_keep.min(disk.log_bytes);
         let lacks_files =
             transfers.need_files() && current.as_ref().is_some_and(|current| !current.has_files());
         let (snapshot_bytes, store_bytes) =
             (current.map_or(0, |current| current.bytes()), context.store.stats().disk_bytes);
-        let is_wasteful = wastes_space(snapshot_bytes, store_bytes) || !disk_budget.has_room_for_copy();
+        let is_wasteful = wastes_space(snapshot_bytes, store_bytes) || !disk.has_room_for_copy;
         if is_wasteful && !transfers.need_files() {
             context.store.release_snapshot();
         }
-        let stranded_upto = stranded.purge_upto();
-        // The last entries are not applied if the leader needs the stranded member to commit them.
-        let is_too_old_for_stranded = snapshot < stranded_upto.min(applied);
-        if is_outdated || lacks_files || is_too_old_for_stranded || unsaved_bytes >= since_last_bytes {
+        if is_outdated || lacks_files || unsaved_bytes >= since_last_bytes {
             // Ignored while one is being built. An error means that consensus has stopped, which is reported elsewhere.
             drop(context.raft.trigger().snapshot().await);
         }
         let catch_up_bytes =
             snapshot_bytes.max(store_bytes).max(to_keep_bytes.saturating_mul(CATCH_UP_FACTOR));
-        let catch_up_bytes = catch_up_bytes.min(disk_budget.share_of_free(CATCH_UP_FREE_DIVISOR));
+        let catch_up_bytes = catch_up_bytes.min(disk.catch_up_bytes);
         // When a transfer begins, the log after its snapshot may already have grown by `since_last_bytes`.
         let grown = |index| log.bytes_after(index).saturating_sub(since_last_bytes);
         transfers.keep_pace(grown, catch_up_bytes / TRANSFER_DIVISOR);
@@ -119,8 +107,7 @@ pub async fn compact_log(
             purged: index_of(&metrics.purged),
             by_count: (snapshot + 1).saturating_sub(options.snapshot_logs_to_keep),
             by_bytes: log.first_index_within(to_keep_bytes.saturating_add(since_snapshot)),
-            stranded_upto,
-            awaited: awaited(&context, &transfers, &stranded, &metrics),
+            awaited: awaited(&context, &transfers, &metrics),
             awaited_from: log.first_index_within(catch_up_bytes.saturating_add(since_last_bytes)),
             requested: (!context.is_leader()).then_some(requested),
         };
@@ -132,18 +119,14 @@ pub async fn compact_log(
     }
 }
 
-/// The last entries of receivers of snapshots, and of members that are reachable and lag, but are not stranded.
+/// The last entries of receivers of snapshots, and of members that are reachable and lag.
 fn awaited(
     context: &Context,
     transfers: &Transfers,
-    stranded: &Stranded,
     metrics: &openraft::RaftMetrics<TypeConfig>,
 ) -> Vec<u64> {
     let mut awaited = transfers.awaited();
     for (id, matched) in metrics.replication.iter().flatten() {
-        if stranded.contains(Lag { term: metrics.current_term, member: *id, matched: index_of(matched) }) {
-            continue;
-        }
         // A member without any entry gets either a snapshot or the log from its beginning.
         awaited.extend(matched.as_ref().filter(|_| context.peers.is_reachable(*id)).map(|id| id.index()));
     }
@@ -163,7 +146,6 @@ mod tests {
             purged: 100,
             by_count: 901,
             by_bytes: 500,
-            stranded_upto: 0,
             awaited: vec![],
             awaited_from: 0,
             requested: None,
@@ -174,7 +156,6 @@ mod tests {
         assert_eq!(upto(Bounds { by_bytes: 5000, ..bounds.clone() }), Some(1000), "not beyond the snapshot");
         assert_eq!(upto(Bounds { by_count: 0, by_bytes: 0, ..bounds.clone() }), None);
         assert_eq!(upto(Bounds { purged: 900, ..bounds.clone() }), None, "nothing left to purge");
-        assert_eq!(upto(Bounds { stranded_upto: 990, ..bounds.clone() }), Some(990), "for a stranded member");
         let deposed = Bounds { requested: Some(900), ..bounds.clone() };
         assert_eq!(upto(deposed.clone()), Some(901), "a purge that has not happened is renewed");
         assert_eq!(upto(Bounds { purged: 900, ..deposed }), None);
@@ -183,7 +164,6 @@ mod tests {
         assert_eq!(upto(needed.clone()), Some(300), "entry 301 is needed; entry 100 is already purged");
         assert_eq!(upto(Bounds { awaited_from: 400, ..needed.clone() }), Some(399), "beyond the limit");
         assert_eq!(upto(Bounds { awaited_from: 5000, ..needed.clone() }), Some(900));
-        assert_eq!(upto(Bounds { stranded_upto: 990, ..needed.clone() }), Some(300), "others still need it");
         assert_eq!(upto(Bounds { purged: 300, ..needed }), None);
     }
 

@@ -16,10 +16,12 @@ use openraft::raft::{
 };
 use openraft::RaftState;
 use tokio::sync::oneshot;
+use vaultdb_kv::disk::snapshot_cost;
 use vaultdb_kv::NodeId;
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::LogId;
 
+use crate::api::{Committed, ProposeError};
 use crate::context::Context;
 use crate::identity::Member;
 use crate::leadership::election_timer::ElectionClock;
@@ -27,7 +29,7 @@ use crate::leadership::probes::{call_back, can_lead, can_replace};
 use crate::leadership::transfer::{hold, move_leader};
 use crate::lease::keeper::LeaseKeeper;
 use crate::lease::questions::KeepAliveSender;
-use crate::log_entry::LogPayload;
+use crate::log_entry::{LogPayload, SharedCommand};
 use crate::member_reports::ReportRequests;
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::change::change_member;
@@ -47,7 +49,6 @@ use crate::repair::quarantine;
 use crate::repair::scrub::Integrity;
 use crate::snapshot::fetch::Offers;
 use crate::snapshot::receive::{Received, SnapshotSink};
-use crate::snapshot::room::with_margin;
 use crate::snapshot::transfers::Transfers;
 use crate::split_brain::watch::StandingWatch;
 use crate::tasks::spawn_blocking;
@@ -56,10 +57,10 @@ use crate::transport::message::{
     Append, AppendAnswer, Request, Response, SnapshotBegin, SnapshotChunk, VoteAnswer, VoteCall,
 };
 use crate::transport::server::{Caller, PeerService};
-use crate::write::disk_space::admit;
+use crate::write::disk_space::SpaceAdmission;
 use crate::write::early_ack::EarlyAck;
-use crate::write::follower_space::FollowerSpace;
 use crate::write::propose::Proposer;
+use crate::write::space_reports;
 use crate::write_latency::Stages;
 
 /// Longest time for a forwarded request, whatever its sender asks for.
@@ -72,7 +73,7 @@ pub struct Running {
     pub log: Arc<dyn LogStore<LogPayload>>,
     pub proposer: Arc<Proposer>,
     pub early_ack: EarlyAck,
-    pub follower_space: FollowerSpace,
+    pub space: SpaceAdmission,
     /// The highest index in any append that openraft has been given.
     pub highest_received: Arc<AtomicU64>,
     pub read_index: Arc<ReadIndex>,
@@ -120,7 +121,7 @@ impl PeerService for Running {
 
     fn append(
         self: Arc<Self>,
-        append: Append,
+        mut append: Append,
     ) -> io::Result<impl Future<Output = Response> + Send + 'static> {
         let term = append.vote.term;
         let prev = append.prev;
@@ -137,8 +138,10 @@ impl PeerService for Running {
         if !append.entries.is_empty() && !self.proposer.backlog.log_has_room() {
             return Ok(Either::Left(ready(Response::Refused("the disk is behind".into()))));
         }
-        if !self.follower_space.takes(&self.context.disk_budget, &append, arrived) {
-            return Ok(Either::Left(ready(Response::Refused("the disk is full".into()))));
+        // openraft still gets the rest of the append. A conflict then tells a new leader where this log ends.
+        let lacks_space = !append.entries.is_empty() && !self.has_space_for(&append);
+        if lacks_space {
+            append.entries.clear();
         }
         if let Some((last, _)) = append.entries.last() {
             self.highest_received.fetch_max(last.index, Ordering::Relaxed);
@@ -166,6 +169,9 @@ impl PeerService for Running {
                     if let Some(prev) = prev.filter(|_| answer.is_ok()) {
                         self.history.note_shared(prev);
                     }
+                    if answer.is_ok() && lacks_space {
+                        return Response::Refused("the disk is full".into());
+                    }
                     if answer.is_ok() && !self.proposer.backlog.wait_for_store(committed).await {
                         return Response::Refused("the store is behind".into());
                     }
@@ -191,10 +197,7 @@ impl PeerService for Running {
             Request::CommitIndex(view) => index_answer(self.read_index.get_for_reader(view).await),
             Request::ConfirmLeader { term } => self.read_index.confirm_leader(term),
             Request::Propose { commands, deadline_ms } => {
-                let propose = |admitted| self.proposer.propose(admitted, deadline(deadline_ms));
-                Response::Propose(
-                    admit(self.context.is_leader(), &self.context.disk_budget, commands, propose).await,
-                )
+                Response::Propose(self.propose(commands, deadline(deadline_ms)).await)
             }
             // Boxed, since the future of each request is copied several times on its way into a task.
             other => Box::pin(self.answer_other(caller, other)).await,
@@ -217,6 +220,35 @@ impl PeerService for Running {
 }
 
 impl Running {
+    /// Proposes the writes of clients, of this node or of another one.
+    pub async fn propose(
+        &self,
+        commands: Vec<SharedCommand>,
+        deadline: Instant,
+    ) -> Vec<Result<Committed, ProposeError>> {
+        self.space.admit(commands, deadline, |admitted| self.proposer.propose(admitted, deadline)).await
+    }
+
+    /// Like [`Running::propose`], for `ack=leader`.
+    pub async fn accept(
+        &self,
+        commands: Vec<SharedCommand>,
+        deadline: Instant,
+    ) -> Vec<Result<LogId, ProposeError>> {
+        self.space.admit(commands, deadline, |admitted| self.early_ack.accept(admitted, deadline)).await
+    }
+
+    /// A follower takes all entries or none, whatever they contain.
+    fn has_space_for(&self, append: &Append) -> bool {
+        let mut unapplied_bytes = 0;
+        // A follower that catches up can log much faster than it applies. Uncommitted entries may need this append to be applied at all.
+        if let Some(prev) = append.prev.filter(|_| append.prev < append.leader_commit) {
+            let applied = *self.context.applied.borrow();
+            unapplied_bytes = self.log.bytes_after(applied).saturating_sub(self.log.bytes_after(prev.index));
+        }
+        self.context.disk_budget.takes_entries(unapplied_bytes)
+    }
+
     async fn answer_other(&self, caller: Caller, request: Request) -> Response {
         match request {
             Request::Vote(call) => self.vote(call).await,
@@ -226,10 +258,7 @@ impl Running {
                 self.take_leadership(TransferLeaderRequest::new(raft_vote(from), to, last)).await
             }
             Request::Accept { commands, deadline_ms } => {
-                let accept = |admitted| self.early_ack.accept(admitted, deadline(deadline_ms));
-                Response::Accept(
-                    admit(self.context.is_leader(), &self.context.disk_budget, commands, accept).await,
-                )
+                Response::Accept(self.accept(commands, deadline(deadline_ms)).await)
             }
             Request::Join { .. } | Request::MoveLeader { .. } | Request::ChangeMember { .. } => {
                 self.administer(request).await
@@ -264,6 +293,9 @@ impl Running {
                 Response::Done
             }
             Request::ExchangeStatus(status) => exchange::respond(&self.context, caller.node, *status),
+            Request::GetSpace { measure_after } => {
+                Response::Space(Box::new(space_reports::own_status(&self.context, measure_after).await))
+            }
             Request::Announce(_)
             | Request::ExchangeSites(_)
             | Request::GetAbility
@@ -425,7 +457,7 @@ impl Running {
 
     /// Quarantined tables go if the leader's snapshot of this size would fill the disk.
     async fn free_quarantined_space(&self, bytes: u64) -> Result<(), String> {
-        let lacks_room = self.context.disk_budget.room_bytes().is_some_and(|room| room < with_margin(bytes));
+        let lacks_room = self.context.disk_budget.plan().room_bytes < snapshot_cost(bytes);
         let Some(dir) = self.data_dir.clone().filter(|_| lacks_room) else { return Ok(()) };
         let removed = spawn_blocking(move || quarantine::remove_tables(&dir)).await;
         removed.map_err(|e| e.to_string())?.map_err(|e| e.to_string())

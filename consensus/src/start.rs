@@ -59,7 +59,6 @@ use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
 use crate::split_brain::watch::StandingWatch;
 use crate::stores::{StartError, Stores};
-use crate::stranded::{find_stranded, Stranded};
 use crate::tasks::spawn;
 use crate::transport::connection_pool::ConnectionPool;
 use crate::transport::faults::PeerFaults;
@@ -68,9 +67,12 @@ use crate::transport::server;
 use crate::transport::{Accept, Dial};
 use crate::value_conversion::convert_values;
 use crate::write::backlog::{Backlog, APPLY_QUEUE_LENGTH};
+use crate::write::disk_space::SpaceAdmission;
 use crate::write::early_ack::EarlyAck;
 use crate::write::propose::Proposer;
 use crate::write::revision_time::RevisionTime;
+use crate::write::space_ledger::SpaceLedger;
+use crate::write::space_reports::gather_reports;
 use crate::write_latency::Stages;
 
 /// How long the thread waits for file operations when it ends: a disk that hangs must not keep the process from exiting.
@@ -174,13 +176,14 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         standing: standing.clone(),
     });
     let lease_keeper = Arc::new(LeaseKeeper::new(context.clone(), read_index.clone()));
+    let ledger = Arc::new(SpaceLedger::new(context.clone()));
     let running = Arc::new(Running {
         integrity: Arc::new(Integrity::new(config.node.data_dir.as_deref())),
         history: Arc::new(HistoryCheck::new(stores.log.clone(), stores.store.clone())),
         data_dir: config.node.data_dir,
         log: stores.log.clone(),
         early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
-        follower_space: Default::default(),
+        space: SpaceAdmission::new(context.clone(), proposer.clone(), ledger.clone()),
         highest_received: Default::default(),
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
         keep_alives: KeepAliveSender::spawn(context.clone(), lease_keeper.clone()),
@@ -203,11 +206,11 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     });
     spawn(server::serve(running.clone(), running.context.connections.clone(), config.listener));
     spawn(read_index.run(confirmations));
-    spawn_tasks(&running, config.node.raft, config.founding);
+    spawn_tasks(&running, ledger, config.node.raft, config.founding);
     Ok(running)
 }
 
-fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
+fn spawn_tasks(running: &Running, ledger: Arc<SpaceLedger>, options: RaftOptions, founding: bool) {
     let Running { context, data_dir, log, changes, agreement, integrity, .. } = running;
     spawn(watch_leadership(context.clone()));
     spawn(watch_corruption(context.clone(), data_dir.clone()));
@@ -225,20 +228,15 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
     spawn_until_stopped(context, running.standing.clone().run());
     spawn_until_stopped(context, autopilot::run(changes.clone()));
     spawn_until_stopped(context, raise_version(changes.clone()));
-    let transfers = running.transfers.clone();
-    let disk_budget = context.disk_budget.clone();
-    let compaction =
-        compact_history(context.clone(), running.proposer.clone(), disk_budget.clone(), options.history);
+    spawn_until_stopped(context, gather_reports(context.clone(), log.clone(), ledger.clone()));
+    let compaction = compact_history(context.clone(), running.proposer.clone(), ledger, options.history);
     spawn_until_stopped(context, compaction);
     spawn_until_stopped(context, clean_history(context.clone()));
     spawn_until_stopped(context, note_time(context.clone(), running.proposer.clone()));
     spawn_until_stopped(context, running.lease_keeper.clone().run(running.proposer.clone()));
-    let last_index = log.bounds().last.map_or(0, |last| last.index);
-    let stranded = Arc::new(Stranded::default());
-    spawn_until_stopped(context, find_stranded(context.clone(), stranded.clone(), last_index));
     spawn_until_stopped(
         context,
-        compact_log(context.clone(), log.clone(), transfers, stranded, disk_budget, options),
+        compact_log(context.clone(), log.clone(), running.transfers.clone(), options),
     );
     spawn_until_stopped(context, running.addresses.clone().run());
     let addresses = running.addresses.clone();
@@ -254,7 +252,7 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
     spawn_until_stopped(context, timer.run(founding));
     if let Some(data_dir) = data_dir {
         spawn_until_stopped(context, watch_rebuild(context.clone(), integrity.clone(), data_dir.clone()));
-        spawn_until_stopped(context, convert_values(context.clone(), context.disk_budget.clone()));
+        spawn_until_stopped(context, convert_values(context.clone()));
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vaultdb_kv::{DiskBudget, DutyCycle};
+use vaultdb_kv::{DiskPlan, DutyCycle};
 
 use crate::context::Context;
 use crate::tasks::spawn_blocking;
@@ -18,10 +18,10 @@ const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 9, pause_max: Duration::
 const ROOM_BYTES_MIN: u64 = 256 << 20;
 
 /// Runs for as long as consensus does.
-pub async fn convert_values(context: Arc<Context>, disk: Arc<DiskBudget>) {
+pub async fn convert_values(context: Arc<Context>) {
     loop {
         context.tick(CHECK_INTERVAL).await;
-        while has_room(&disk) {
+        while has_room(&context.disk_budget.plan()) {
             let store = context.store.clone();
             let began = Instant::now();
             match spawn_blocking(move || store.convert_values()).await {
@@ -36,26 +36,19 @@ pub async fn convert_values(context: Arc<Context>, disk: Arc<DiskBudget>) {
     }
 }
 
-fn has_room(disk: &DiskBudget) -> bool {
-    disk.has_room_for_copy() || disk.room_bytes().is_some_and(|room| room >= ROOM_BYTES_MIN)
+fn has_room(plan: &DiskPlan) -> bool {
+    plan.has_room_for_copy || plan.room_bytes >= ROOM_BYTES_MIN
 }
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::{DiskThresholds, DiskUsage, StoreSpace};
-
     use super::*;
 
     #[test]
     fn conversion_waits_for_disk_space() {
-        let room = |store_mib: u64, free_mib: u64, read_only| {
-            let disk = DiskBudget::default();
-            disk.set_store(StoreSpace { bytes: store_mib << 20, ..StoreSpace::default() });
-            let usage = DiskUsage { free_bytes: free_mib << 20, total_bytes: 4 << 30, read_only };
-            disk.record(usage, DiskThresholds { read_only: 50 << 20, resume: 50 << 20 });
-            has_room(&disk)
+        let converts = |room_mib: u64, has_room_for_copy| {
+            has_room(&DiskPlan { room_bytes: room_mib << 20, has_room_for_copy, ..DiskPlan::UNLIMITED })
         };
-        assert_eq!([room(2_000, 400, false), room(2_000, 300, false)], [true, false]);
-        assert_eq!([room(10, 100, false), room(10, 100, true)], [true, false]);
+        assert_eq!([converts(350, false), converts(250, false), converts(50, true)], [true, false, true]);
     }
 }

@@ -195,7 +195,7 @@ impl Command {
     }
 
     /// Counts the operations with which a client deletes a key or a range.
-    pub(crate) fn delete_count(&self) -> usize {
+    pub fn delete_count(&self) -> usize {
         match self.bare() {
             Command::Delete { .. } => 1,
             Command::ConditionalWrite(conditional) => match &conditional.write {

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::bad_input::BadInput;
+use crate::disk::Shortage;
 use crate::key::Revision;
 use crate::limits::{LEASED_KEY_BYTES_MAX, LEASES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
 use crate::quota::{OverQuota, QUOTAS_MAX};
-use crate::shortage::Shortage;
 
 /// A limit is reached, so a request or a connection is refused at once.
 #[derive(Debug, Clone, Copy)]

@@ -1,5 +1,5 @@
-//! Free space of the data directory's filesystem, waiting for it, and the ballast: a file that reserves space to be released
-//! when the disk fills up. The caller decides how much is enough.
+//! The free space of the data directory's file system, waiting for it, and the ballast: a file that keeps space for the next start.
+//! `vaultdb_kv::disk` decides how much is enough.
 
 use std::fmt::Display;
 use std::fs::{self, OpenOptions};
@@ -9,22 +9,36 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{fallocate, statvfs, FallocateFlags, OFlags};
+use vaultdb_kv::disk::Volume;
 use vaultdb_kv::{failpoint, DiskBudget};
 
 use crate::durable_fs;
 
 const BALLAST_FILE: &str = "ballast";
-/// The text of `ENOSPC`. RocksDB reports nothing else that identifies it.
-const NO_SPACE: &str = "No space left on device";
+/// This file exists briefly during a start.
+const PROBE_FILE: &str = "ballast.probe";
+/// Opening the store writes a few small files.
+const START_BYTES_MIN: u64 = 1 << 20;
+/// The text of `ENOSPC`, which also reports a lack of inodes. RocksDB passes on nothing else that identifies an error.
+pub(crate) const NO_SPACE: &str = "No space left on device";
+/// The text of `EDQUOT` contains this in each C library, with or without a capital.
+const NO_QUOTA: &str = "uota exceeded";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// After that the write fails, and the node exits.
 const SPACE_WAIT_MS_MAX: u64 = 3_600_000;
 
+/// Returns whether the error reports a lack of space, of inodes or of quota.
 pub fn is_disk_full(error: &impl Display) -> bool {
-    error.to_string().contains(NO_SPACE)
+    let text = error.to_string();
+    text.contains(NO_SPACE) || text.contains(NO_QUOTA)
 }
 
-/// Repeats a write that may start over, until the disk has space for it. Only a running node waits, since it frees space by itself.
+/// Like [`is_disk_full`], for an error that still has its kind.
+pub(crate) fn lacks_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Repeats a write that may start over, until the disk has space for it. The node is paused meanwhile. An offline command does not wait.
 pub(crate) fn retry_while_full<T, E: Display>(
     disk: &DiskBudget,
     mut write: impl FnMut() -> Result<T, E>,
@@ -33,7 +47,7 @@ pub(crate) fn retry_while_full<T, E: Display>(
     let mut wait = None;
     loop {
         let error = match write() {
-            Err(error) if is_disk_full(&error) && disk.usage().is_some() => error,
+            Err(error) if is_disk_full(&error) && disk.measured().is_some() => error,
             done => return done,
         };
         wait.get_or_insert_with(|| disk.begin_wait());
@@ -44,25 +58,33 @@ pub(crate) fn retry_while_full<T, E: Display>(
         if Instant::now() >= deadline {
             return Err(error);
         }
-        disk.wake_watcher();
         std::thread::sleep(RETRY_PAUSE);
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DiskSpace {
-    /// Available to an unprivileged process.
-    pub free_bytes: u64,
-    pub total_bytes: u64,
+/// Measures the file system that holds `dir`, as an unprivileged process may use it, and the ballast in `dir`.
+pub fn measure_volume(dir: &Path) -> io::Result<Volume> {
+    let stats = statvfs(dir)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    Ok(Volume {
+        total_bytes: bytes(stats.f_blocks),
+        free_bytes: bytes(stats.f_bavail),
+        // A file system without a limit, such as btrfs, reports no inodes at all.
+        free_inodes: (stats.f_files > 0).then_some(stats.f_favail),
+        ballast_bytes: Ballast::of(dir).bytes()?,
+    })
 }
 
-impl DiskSpace {
-    /// Of the filesystem that holds `dir`.
-    pub fn of(dir: &Path) -> io::Result<Self> {
-        let stats = statvfs(dir)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-        Ok(Self { free_bytes: bytes(stats.f_bavail), total_bytes: bytes(stats.f_blocks) })
-    }
+/// Fails if a start in `data_dir` would find no space, inode or quota. Any other error is left for the start to report.
+pub fn check_space_to_start(data_dir: &Path) -> io::Result<()> {
+    let Ok(volume) = measure_volume(data_dir) else { return Ok(()) };
+    // A user's quota does not show in the free space. So the probe asks for as much as the ballast keeps for a start, if that seems free.
+    let bytes = volume.ballast_bytes.min(volume.free_bytes / 2).max(START_BYTES_MIN);
+    let probe = Ballast { path: data_dir.join(PROBE_FILE) };
+    let allocated = probe.resize(bytes);
+    // The next start removes a probe that stays.
+    drop(probe.resize(0));
+    allocated.or_else(|error| if lacks_space(&error) { Err(error) } else { Ok(()) })
 }
 
 /// A file without content whose blocks are allocated. Deleting it frees them.
@@ -77,13 +99,19 @@ impl Ballast {
     }
 
     /// Returns the size of the file, or 0 if it does not exist.
-    pub fn bytes(&self) -> io::Result<u64> {
+    fn bytes(&self) -> io::Result<u64> {
         let found = durable_fs::if_exists(&self.path, fs::symlink_metadata(&self.path))?;
         Ok(found.map_or(0, |file| file.len()))
     }
 
-    /// Creates or resizes the file. If that fails, it keeps its size.
-    pub fn make(&self, bytes: u64) -> io::Result<()> {
+    /// Creates or resizes the file, or removes it for a size of 0. If that fails, it keeps its size.
+    pub fn resize(&self, bytes: u64) -> io::Result<()> {
+        if bytes == 0 {
+            return match fs::remove_file(&self.path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                Ok(()) | Err(_) => Ok(()),
+            };
+        }
         let file = OpenOptions::new()
             .write(true)
             .create(true)
@@ -101,20 +129,14 @@ impl Ballast {
             Err(error.into())
         })
     }
-
-    pub fn remove(&self) -> io::Result<()> {
-        match fs::remove_file(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::MetadataExt;
 
-    use vaultdb_kv::{DiskThresholds, DiskUsage};
+    use rustix::io::Errno;
+    use vaultdb_kv::disk::DiskSettings;
 
     use super::*;
 
@@ -127,31 +149,34 @@ mod tests {
         let ballast = Ballast::of(dir.path());
         assert_eq!(ballast.bytes().expect("none"), 0);
         for bytes in [1 << 20, 3 << 20, 2 << 20] {
-            ballast.make(bytes).expect("room");
+            ballast.resize(bytes).expect("room");
             assert_eq!(ballast.bytes().expect("made"), bytes);
             let file = fs::metadata(dir.path().join(BALLAST_FILE)).expect("made");
             assert!(file.blocks() * BLOCK_BYTES >= bytes, "{} blocks for {bytes}", file.blocks());
         }
-        assert!(ballast.make(i64::MAX as u64).is_err());
+        assert!(ballast.resize(i64::MAX as u64).is_err());
         assert_eq!(ballast.bytes().expect("kept"), 2 << 20);
-        ballast.remove().expect("there");
-        ballast.remove().expect("gone already");
+        ballast.resize(0).expect("there");
+        ballast.resize(0).expect("gone already");
         assert_eq!(ballast.bytes().expect("none"), 0);
     }
 
     #[test]
-    fn values_are_refused_while_a_write_waits_although_space_is_free_again() {
-        let disk = DiskBudget::default();
-        let usage = DiskUsage { free_bytes: 900, total_bytes: 1_000, read_only: false };
-        disk.record(usage, DiskThresholds { read_only: 10, resume: 20 });
-        let mut refusals = Vec::new();
-        let written = retry_while_full(&disk, || {
-            refusals.push(disk.reserve(1).is_some());
-            (refusals.len() == 3).then_some(()).ok_or(NO_SPACE)
-        });
-        assert_eq!(written, Ok(()));
-        assert_eq!(refusals, [false, true, true]);
-        assert_eq!(disk.reserve(1), None);
+    fn a_node_is_paused_while_a_write_waits_for_space_or_quota() {
+        let settings = DiskSettings { free_bytes_min: 10, ballast_bytes: 0, quota_bytes: None };
+        let volume = Volume { total_bytes: 1_000, free_bytes: 900, ..Volume::default() };
+        for errno in [Errno::NOSPC, Errno::DQUOT] {
+            let disk = DiskBudget::default();
+            let is_open = || disk.measure(&settings, volume).is_open();
+            let mut states = Vec::new();
+            let written = retry_while_full(&disk, || {
+                states.push(is_open());
+                (states.len() == 3).then_some(()).ok_or(io::Error::from(errno))
+            });
+            assert!(written.is_ok() && lacks_space(&errno.into()));
+            assert_eq!(states, [true, false, false]);
+            assert!(is_open());
+        }
     }
 
     #[test]
@@ -160,15 +185,15 @@ mod tests {
         let other = dir.path().join("other");
         fs::write(&other, "precious").expect("written");
         std::os::unix::fs::symlink(&other, dir.path().join(BALLAST_FILE)).expect("a link");
-        assert!(Ballast::of(dir.path()).make(4_096).is_err());
+        assert!(Ballast::of(dir.path()).resize(4_096).is_err());
         assert_eq!(fs::read_to_string(other).expect("read"), "precious");
     }
 
     #[test]
     fn free_space_is_read() {
         let dir = tempfile::tempdir().expect("a directory");
-        let space = DiskSpace::of(dir.path()).expect("a filesystem");
+        let space = measure_volume(dir.path()).expect("a filesystem");
         assert!(space.total_bytes > 0 && space.free_bytes <= space.total_bytes, "{space:?}");
-        assert!(DiskSpace::of(&dir.path().join("none")).is_err());
+        assert!(measure_volume(&dir.path().join("none")).is_err());
     }
 }

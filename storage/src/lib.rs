@@ -41,7 +41,7 @@ mod worker;
 pub use backup::{BackupError, BackupFile};
 pub use cache::CacheStats;
 pub use damage::{Damage, DamageKind};
-pub use disk_space::{is_disk_full, Ballast, DiskSpace};
+pub use disk_space::{check_space_to_start, is_disk_full, measure_volume, Ballast};
 pub use durable_fs::{create_dir, remove, rename, sync, write_atomic};
 pub use error::{ReadFailure, StorageError};
 pub use history::change_log::{ChangeFilter, RevisionSummary};

@@ -5,7 +5,6 @@ pub(crate) mod backup;
 pub mod copy;
 pub mod etcd_members;
 pub mod follow;
-mod large_delete;
 pub(crate) mod leader_contact;
 pub mod leases;
 pub mod locks;

@@ -15,7 +15,7 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
-use super::{large_delete, tokens};
+use super::tokens;
 use crate::fairness::cost::KEY_COST;
 use crate::fairness::Flow;
 use crate::handle::WorkerHandle;
@@ -89,7 +89,6 @@ pub async fn transact(
         Box::pin(tokens::require_version(worker.state(), ("counters", version::COUNTERS), deadline.at()))
             .await?;
     }
-    large_delete::check_space(worker, &txn, deadline.at()).await?;
     let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key.take());
     let Applied { revision, result } =
         replicate(worker, Command::ConditionalWrite(write.into()), deadline.at()).await?;

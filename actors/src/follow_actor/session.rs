@@ -46,7 +46,7 @@ impl<'a> Session<'a> {
     pub async fn commit(&self, sequence: u64) -> Result<(), Failure> {
         let (state, follow) = (&self.standby.state, self.standby.replica.store().follow());
         let bytes = follow.staging().map_or(0, |staging| staging.bytes);
-        while state.options.disk_budget.room_bytes().is_some_and(|room| room < bytes) {
+        while state.options.disk_budget.plan().room_bytes < bytes {
             let name = &state.info.name;
             let problem = format!(
                 "{name} needs {bytes} free bytes to commit what it has received: free space on all nodes"

@@ -4,7 +4,6 @@
 //! Invariant: nothing that it waits for delays the next tick, and load alone never makes an actor fail
 //! ([`crate::runtime::hang_detection`]).
 
-mod ballast;
 mod checks;
 pub(crate) mod cluster_events;
 pub(crate) mod disk_space;

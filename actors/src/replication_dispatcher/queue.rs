@@ -52,7 +52,7 @@ impl Queue {
         }
     }
 
-    /// At a limit, refuses the writes of whoever has the most. Also refuses those that add data while the disk is nearly full.
+    /// At a limit, refuses the writes of whoever has the most. A node that is paused for lack of disk space refuses all changes of keys.
     pub fn admit(&self, writes: Vec<QueuedWrite>) {
         for queued in writes {
             if let Err(refusal) = self.check_admission(&queued.write) {
@@ -77,8 +77,13 @@ impl Queue {
             self.answer(displaced, Err(WriteError::Overloaded));
         }
         self.check_room_for_lease(&write.command)?;
-        let shortage = self.options.disk_budget.reserve_command(&write.command, write.bytes as u64);
-        shortage.map_or(Ok(()), |shortage| Err(WriteError::OutOfSpace(shortage)))
+        // The others could commit the write, but this node would not apply it. So the client is better off with another node.
+        match self.options.disk_budget.pause() {
+            Some(shortage) if write.command.grows() || write.command.delete_count() > 0 => {
+                Err(WriteError::OutOfSpace(shortage))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Grants that are on their way are not counted. They are few, since the pending writes are limited.

@@ -1,11 +1,12 @@
-//! While the disk is nearly full, writes that add data are refused before they reach consensus. Everything else works.
+//! A node whose disk is full refuses changes of keys before they reach consensus, says why, and resumes by itself.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use vaultdb_actors::{EventKind, JoinRequest, Options, ProposeError, SpaceOptions};
+use vaultdb_kv::disk::DiskSettings;
 use vaultdb_kv::{
-    Command, DiskBudget, FaultKind, Faults, Freshness, Health, MemberAddr, Shortage, WriteError,
+    Command, DiskBudget, DiskState, FaultKind, Faults, Freshness, Health, MemberAddr, Shortage, WriteError,
 };
 
 use crate::common::{key, options, set, until, within, Reaction, TestNode};
@@ -15,8 +16,7 @@ const RESERVE_BYTES: u64 = 8 * BALLAST_BYTES;
 const RESUME_BYTES: u64 = RESERVE_BYTES / 4 * 5;
 const LONG: Duration = Duration::from_secs(60);
 
-/// The needed space includes the missing part of the ballast. That varies between nothing and the whole ballast, because the file is
-/// created after the first measurement and released during the fault.
+/// The needed space includes the headroom of the store, which is small.
 fn assert_out_of_space(error: WriteError) {
     let WriteError::OutOfSpace(shortage) = error else { panic!("{error:?}") };
     assert_eq!(shortage.node, "node0");
@@ -25,13 +25,15 @@ fn assert_out_of_space(error: WriteError) {
 }
 
 #[actix::test]
-async fn data_is_refused_while_the_disk_is_full() {
+async fn a_full_disk_pauses_the_node_and_leaves_its_ballast() {
     let dir = tempfile::tempdir().unwrap();
     let ballast_bytes = || std::fs::metadata(dir.path().join("ballast")).ok().map(|file| file.len());
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new("node0", faults.clone()));
     // The threshold is so low that only the fault reaches it.
-    let space = SpaceOptions::new(dir.path().to_owned(), RESERVE_BYTES, BALLAST_BYTES);
+    let settings =
+        DiskSettings { free_bytes_min: RESERVE_BYTES, ballast_bytes: BALLAST_BYTES, quota_bytes: None };
+    let space = SpaceOptions::new(dir.path().to_owned(), settings);
     let space = Some(SpaceOptions { interval: Duration::from_millis(5), ..space });
     let node = TestNode::start(Options { space, disk_budget, ..options() }).await;
     assert_eq!(ballast_bytes(), Some(BALLAST_BYTES));
@@ -39,14 +41,14 @@ async fn data_is_refused_while_the_disk_is_full() {
     let sent = node.fake.batches_sent();
 
     let fault = faults.inject(FaultKind::DiskFull, LONG);
+    until("it is paused", || async { node.health("disk").await.0 == Health::Failed }).await;
     assert_out_of_space(node.worker.submit(set("k"), within(5_000)).await.unwrap_err());
     assert_out_of_space(node.worker.accept(set("k"), within(5_000)).await.unwrap_err());
+    let delete = Command::Delete { key: key("k") };
+    assert_out_of_space(node.worker.submit(delete, within(5_000)).await.unwrap_err());
     assert_eq!(node.fake.batches_sent(), sent, "refused before consensus");
-    let delete = || Command::Delete { key: key("k") };
-    node.worker.submit(delete(), within(5_000)).await.unwrap();
-    node.worker.accept(delete(), within(5_000)).await.unwrap();
     let read = node.worker.read(key("k"), Freshness::default(), within(5_000)).await.unwrap();
-    assert_eq!(read.found, None);
+    assert!(read.found.is_some());
     let new_node = JoinRequest {
         name: "n".into(),
         addr: MemberAddr::default(),
@@ -56,21 +58,19 @@ async fn data_is_refused_while_the_disk_is_full() {
     };
     node.worker.join(new_node, within(5_000)).await.unwrap();
 
-    until("the ballast is released", || async {
-        node.health("disk").await.0 == Health::Failed && ballast_bytes() == Some(BALLAST_BYTES / 8)
-    })
-    .await;
+    assert_eq!(ballast_bytes(), Some(BALLAST_BYTES));
     let (_, reason) = node.health("disk").await;
-    assert!(reason.contains("writes that set a value are refused until 640.0 KiB are free"), "{reason}");
-    assert!(node.worker.status().await.disk.unwrap().read_only);
+    assert!(reason.starts_with("paused: ") && reason.contains("until 160.0 KiB are; remove"), "{reason}");
+    assert_eq!(node.worker.status().await.disk.unwrap().state, DiskState::Paused);
 
     faults.clear(fault);
     until("data is accepted again", || async { node.worker.submit(set("k"), within(5_000)).await.is_ok() })
         .await;
-    until("the ballast is created again", || async {
-        node.health("disk").await.0 == Health::Healthy && ballast_bytes() == Some(BALLAST_BYTES)
+    until("it has recovered", || async {
+        node.events().iter().any(|event| event.what == EventKind::Recovered)
     })
     .await;
+    assert_eq!(node.health("disk").await.0, Health::Healthy);
     let events = node.events().into_iter().filter(|event| event.component == "disk").map(|event| event.what);
     let expected = [EventKind::ReadOnly, EventKind::Failed, EventKind::Recovered];
     assert_eq!(events.collect::<Vec<_>>(), expected);

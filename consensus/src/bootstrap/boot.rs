@@ -1,8 +1,10 @@
 //! From a data directory to running consensus. Damaged data are healed first.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use vaultdb_storage::{Damage, DamageKind};
+use tokio::time::sleep;
+use vaultdb_storage::{check_space_to_start, is_disk_full, Damage, DamageKind};
 
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::facts::Entry;
@@ -22,17 +24,11 @@ use crate::{migration, Consensus, ConsensusConfig};
 
 /// One start may find nothing, then fetch a snapshot, then install it, and have to repeat the last two.
 const HEALINGS_MAX: u32 = 5;
+const SPACE_RETRY: Duration = Duration::from_secs(1);
 
-/// Waits for as long as it takes to join or form a cluster.
+/// Waits for as long as it takes to get disk space, and to join or form a cluster.
 pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
-    if let Some(dir) = &options.node.data_dir {
-        claim_log(dir, options.node.log.place.as_deref())
-            .map_err(|error| BootError::Failed(format!("cannot use the log: {error}")))?;
-        migration::begin(dir)?;
-        // The running node replaces this file.
-        Members::load(dir)?;
-    }
-    let consensus = start_healed(&options).await?;
+    let consensus = start_with_space(&options).await?;
     let known = options.known_peers();
     if !known.is_empty() {
         let client = options.client(STATUS_TIMEOUT, Some(consensus.status().node.id));
@@ -54,7 +50,36 @@ pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
     Ok(consensus)
 }
 
+/// Repeats a start that finds the disk full. After an exit, a service manager would only do the same, with nothing to show why.
+async fn start_with_space(options: &BootOptions) -> Result<Consensus, BootError> {
+    loop {
+        let error = match start_healed(options).await {
+            Err(error) if is_disk_full(&error) => error,
+            started => return started,
+        };
+        let notice = Notice {
+            situation: format!("waiting for disk space: {error}"),
+            ways_out: "Remove the files of other programs, or enlarge the disk. The node continues by itself"
+                .into(),
+        };
+        log::warn!("{notice}");
+        options.notice.send_replace(Some(notice));
+        sleep(SPACE_RETRY).await;
+    }
+}
+
 async fn start_healed(options: &BootOptions) -> Result<Consensus, BootError> {
+    if let Some(dir) = &options.node.data_dir {
+        let probed = dir.clone();
+        spawn_blocking(move || check_space_to_start(&probed))
+            .await?
+            .map_err(|error| BootError::Failed(error.to_string()))?;
+        claim_log(dir, options.node.log.place.as_deref())
+            .map_err(|error| BootError::Failed(format!("cannot use the log: {error}")))?;
+        migration::begin(dir)?;
+        // The running node replaces this file.
+        Members::load(dir)?;
+    }
     let mut need = None;
     let mut kind = DamageKind::Files;
     for _ in 0..HEALINGS_MAX {

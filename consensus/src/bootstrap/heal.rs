@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use vaultdb_kv::disk::snapshot_cost;
 use vaultdb_kv::{failpoint, unix_ms};
 use vaultdb_storage::{
     remove, Damage, DamageKind, DiskLog, EntryFate, IntactLog, LogOptions, Snapshot, StateFiles,
@@ -22,7 +23,6 @@ use crate::repair::history_check::fork_at;
 use crate::repair::journal::{Journal, REPAIRS_MAX};
 use crate::repair::quarantine;
 use crate::snapshot::fetch::fetch_offer;
-use crate::snapshot::room::with_margin;
 use crate::tasks::spawn_blocking;
 use crate::transport::connection::CallError;
 use crate::{migration, wal_dir, LogPayload, NodeOptions};
@@ -180,7 +180,7 @@ fn open_stage(dir: &Path, node: &NodeOptions) -> Result<StateMachine, StorageErr
 
 /// The donor has verified its offer. So the damaged tables are worth less than the room for it.
 fn make_room(dir: &Path, node: &NodeOptions, stage: &StateMachine, bytes: u64) -> Result<(), StorageError> {
-    let lacks_room = || stage.free_bytes().map(|free| free < Some(with_margin(bytes)));
+    let lacks_room = || stage.free_bytes().map(|free| free < Some(snapshot_cost(bytes)));
     if lacks_room()? {
         quarantine::remove_tables(dir)?;
     }

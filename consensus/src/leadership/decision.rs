@@ -1,11 +1,11 @@
 //! Decides whether the leader stays, and who succeeds it. It reads no clock and sends nothing.
 //!
-//! Invariant: a leader steps down only for a voter that is fit to lead. Only if its log hangs or its network fails, any voter that works
-//! will do. So a fault that all nodes share causes no election, and leadership does not circle among nodes with different faults.
+//! Invariant: a leader steps down only for a voter that is fit to lead. Only if it cannot store entries or its network fails, any voter
+//! that works will do. So a fault that all nodes share causes no election, and leadership does not circle among nodes with different faults.
 
 use std::cmp::Reverse;
 
-use vaultdb_kv::{majority, NodeId};
+use vaultdb_kv::NodeId;
 
 use super::fitness::Fault;
 use crate::site::Rank;
@@ -30,11 +30,11 @@ pub struct Facts {
     pub is_backing_off: bool,
     /// The leader has a fault, or is outranked.
     pub seeks_successor: bool,
-    pub is_log_hung: bool,
+    /// The log hangs, or the node has been paused for a while.
+    pub cannot_store: bool,
     pub is_commit_stalled: bool,
     /// A follower has not called since the previous check.
     pub has_silent_follower: bool,
-    pub is_health_due: bool,
     /// What a probe has just found, with the voter that has passed it.
     pub finding: Option<Transfer>,
 }
@@ -48,8 +48,6 @@ pub enum Decision {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Probe {
-    /// Asks the voters for their status.
-    Health,
     /// Tests whether large messages reach a majority.
     LargeMessages,
     /// Asks the followers to call the leader.
@@ -57,7 +55,7 @@ pub enum Probe {
     /// Asks the voters whether they are fit to lead.
     Offer,
     /// Looks for any voter that works.
-    HungLog,
+    Replacement,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,11 +94,10 @@ pub fn decide(facts: &Facts) -> Decision {
     }
 
     let suspicions = [
-        (Probe::Health, facts.is_health_due),
         (Probe::LargeMessages, facts.is_commit_stalled),
         (Probe::CallBack, facts.has_silent_follower),
         (Probe::Offer, facts.seeks_successor),
-        (Probe::HungLog, facts.is_log_hung),
+        (Probe::Replacement, facts.cannot_store),
     ];
     let probes: Vec<Probe> =
         suspicions.into_iter().filter_map(|(probe, is_due)| is_due.then_some(probe)).collect();
@@ -122,16 +119,6 @@ pub fn successors(voters: &[Voter], committed: u64) -> Vec<Voter> {
         (has_alarm, Reverse((voter.rank, applied, voter.matched, voter.id)))
     });
     successors
-}
-
-/// A voter without space, if the leader and those that have space are no majority. The leader then refuses new values. They would
-/// stay in its log, and no delete after them could be committed.
-pub fn blocking_full_voter(voter_count: usize, others: &[(NodeId, Health)]) -> Option<NodeId> {
-    let with_space = 1 + others.iter().filter(|(_, health)| !health.alarms.is_full).count();
-    if with_space >= majority(voter_count) {
-        return None;
-    }
-    others.iter().find(|(_, health)| health.alarms.is_full).map(|(id, _)| *id)
 }
 
 #[cfg(test)]
@@ -186,15 +173,5 @@ mod tests {
             Voter { rank: Rank::Tiebreaker, ..voter(2) },
         ];
         assert_eq!(successors(&voters, 10)[0].id, 2);
-    }
-
-    #[test]
-    fn a_full_voter_counts_only_if_the_majority_needs_it() {
-        let (full, free) = (health(true, 0), health(false, 0));
-        assert_eq!(blocking_full_voter(3, &[(1, full), (2, free)]), None);
-        assert_eq!(blocking_full_voter(3, &[(1, full), (2, full)]), Some(1));
-        assert_eq!(blocking_full_voter(3, &[(2, full)]), Some(2), "the other one is down");
-        assert_eq!(blocking_full_voter(3, &[]), None, "space is not what is missing");
-        assert_eq!(blocking_full_voter(4, &[(1, free), (2, full), (3, full)]), Some(2));
     }
 }

@@ -5,6 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use tokio::time::{timeout, Instant};
+use vaultdb_kv::DiskState;
 
 use crate::context::Context;
 use crate::write::backlog::Backlog;
@@ -16,7 +17,7 @@ const HUNG_TIMEOUTS: u32 = 16;
 #[derive(Debug, Clone, Copy)]
 pub enum Demand {
     Fit,
-    /// The leader's log hangs or its network fails, so even a slow or a full disk is better.
+    /// The leader cannot store entries, or its network fails. So even a slow or a tight disk is better.
     Working,
 }
 
@@ -24,20 +25,22 @@ pub enum Demand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     Stopping,
+    DiskPaused,
     LogStalled,
     NetworkImpaired,
     ApplyStalled,
-    DiskFull,
+    DiskTight,
 }
 
 impl Fault {
     pub fn describe(self) -> &'static str {
         match self {
             Self::Stopping => "it is stopping",
+            Self::DiskPaused => "its disk is full",
             Self::LogStalled => "the disk of its Raft log has stalled",
             Self::NetworkImpaired => "its network was impaired",
             Self::ApplyStalled => "applying entries has stalled",
-            Self::DiskFull => "its disk is nearly full",
+            Self::DiskTight => "its disk is nearly full",
         }
     }
 }
@@ -50,12 +53,17 @@ pub fn faults(context: &Context, due: u64) -> Vec<Fault> {
         context.is_leaving.load(Ordering::Relaxed) || !context.is_running() || health.alarms.is_corrupt;
     let checks = [
         (Fault::Stopping, is_stopping),
+        (Fault::DiskPaused, is_paused(context)),
         (Fault::LogStalled, context.log_progress.standstill() > context.timing.vote_pause()),
         (Fault::NetworkImpaired, context.network_fault.resignation(Instant::now()).is_some()),
         (Fault::ApplyStalled, health.applied < due),
-        (Fault::DiskFull, health.alarms.is_full),
+        (Fault::DiskTight, health.alarms.is_full),
     ];
     checks.into_iter().filter_map(|(fault, applies)| applies.then_some(fault)).collect()
+}
+
+pub fn is_paused(context: &Context) -> bool {
+    context.disk_budget.plan().state == DiskState::Paused
 }
 
 pub fn is_log_hung(context: &Context) -> bool {
@@ -68,7 +76,7 @@ pub async fn examine(context: &Context, backlog: &Backlog, due: u64, demand: Dem
     let (tolerated, sync_limit): (&[Fault], _) = match demand {
         Demand::Fit => (&[], election_timeout),
         // A log that passes is far from hung, so leadership does not move on for the same reason.
-        Demand::Working => (&[Fault::LogStalled, Fault::DiskFull], election_timeout * HUNG_TIMEOUTS / 2),
+        Demand::Working => (&[Fault::LogStalled, Fault::DiskTight], election_timeout * HUNG_TIMEOUTS / 2),
     };
     let find_fault = || faults(context, due).into_iter().find(|fault| !tolerated.contains(fault));
     if find_fault() == Some(Fault::ApplyStalled) {

@@ -14,8 +14,8 @@ use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::LogId;
 
 use super::backoff::Backoff;
-use super::decision::{blocking_full_voter, decide, Decision, Facts, Probe, Reason, Transfer};
-use super::fitness::{faults, is_log_hung, Fault};
+use super::decision::{decide, Decision, Facts, Probe, Reason, Transfer};
+use super::fitness::{faults, is_log_hung, is_paused, Fault};
 use super::probation::Probation;
 use super::probes::{self, Outcome};
 use super::transfer::{begin_transfer, is_held, preferred_voters, recent_transfer};
@@ -25,8 +25,6 @@ use crate::site::Rank;
 use crate::transport::message::Response;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The voters are asked for their health at every such check.
-const HEALTH_CHECKS: u32 = 4;
 /// Applying has stalled after this many checks without progress.
 const APPLY_CHECKS_MAX: u32 = 4;
 /// How long a voter must be fit while the leader is not. Disks often fill together, but each node measures its own only about once a
@@ -64,7 +62,6 @@ pub async fn monitor_leadership(context: Arc<Context>, priority_delay: Duration)
         // If the preferred voter is not elected, that counts as if it had led and failed.
         last_leader = monitor.preferred_successor.or(last_leader);
         has_resigned |= monitor.has_resigned;
-        context.disk_budget.set_full_voter(None);
     }
 }
 
@@ -87,6 +84,7 @@ struct Monitor {
     current: Sample,
     checks_without_commit: u32,
     checks_without_apply: u32,
+    paused_checks: u32,
     probation: Probation,
     have_large_messages_passed: bool,
     /// The last objection of each voter, so that it is logged once.
@@ -153,6 +151,7 @@ impl Monitor {
         let awaits_apply = now.committed.index > now.applied && now.applied == before.applied;
         self.checks_without_commit = count(self.checks_without_commit, awaits_commit);
         self.checks_without_apply = count(self.checks_without_apply, awaits_apply);
+        self.paused_checks = count(self.paused_checks, is_paused(context));
     }
 
     /// For how long this node has led.
@@ -182,7 +181,7 @@ impl Monitor {
             is_transferring: recent_transfer(context) == Some(self.term),
             is_backing_off: self.age() < backoff.shortest_term(Instant::now()),
             seeks_successor: !reasons.is_empty(),
-            is_log_hung: is_log_hung(context),
+            cannot_store: is_log_hung(context) || CHECK_INTERVAL * self.paused_checks >= PROBATION,
             is_commit_stalled: self.checks_without_commit >= commit_checks_max
                 && !failpoint::is_on("stalled-leader-stays"),
             has_silent_follower: self
@@ -190,7 +189,6 @@ impl Monitor {
                 .calls
                 .iter()
                 .any(|(id, calls)| self.previous.calls.get(id) == Some(calls)),
-            is_health_due: self.checks % HEALTH_CHECKS == 1,
             finding,
         }
     }
@@ -207,10 +205,9 @@ impl Monitor {
 
     fn start<'a>(&self, context: &'a Context, probe: Probe, reasons: &[Reason]) -> BoxFuture<'a, Outcome> {
         match probe {
-            Probe::Health => probes::ask_for_health(context).boxed(),
             Probe::LargeMessages => probes::test_large_messages(context).boxed(),
             Probe::CallBack => probes::test_calls(context, self.previous.calls.clone()).boxed(),
-            Probe::HungLog => probes::test_hung_log(context).boxed(),
+            Probe::Replacement => probes::test_storage(context).boxed(),
             Probe::Offer => {
                 let above = (reasons == [Reason::Outranked]).then(|| context.own_rank());
                 // A voter that has by now applied what was committed at the previous check keeps up.
@@ -222,19 +219,14 @@ impl Monitor {
     /// Notes the outcome of a probe. Returns the transfer for which it speaks.
     fn conclude(&mut self, context: &Context, backoff: &Backoff, outcome: Outcome) -> Option<Transfer> {
         match outcome {
-            Outcome::Health(voters) => {
-                let full = blocking_full_voter(context.membership().voter_ids().count(), &voters);
-                context.disk_budget.set_full_voter(full.map(|id| context.peers.name(id)));
-                None
-            }
             Outcome::LargeMessages { have_passed, replacement } => {
                 self.have_large_messages_passed = have_passed;
                 self.checks_without_commit = 0;
                 Some(Transfer { reason: Reason::LargeMessagesLost, to: replacement? })
             }
             Outcome::Calls { replacement } => Some(Transfer { reason: Reason::Uncallable, to: replacement? }),
-            Outcome::HungLog { replacement } => {
-                Some(Transfer { reason: Reason::Unfit(Fault::LogStalled), to: replacement? })
+            Outcome::Storage { fault, replacement } => {
+                Some(Transfer { reason: Reason::Unfit(fault), to: replacement? })
             }
             Outcome::Offer { asked, responses } => {
                 let fit = self.fit_voters(context, responses);

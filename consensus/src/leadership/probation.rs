@@ -55,7 +55,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
     const LOW: Rank = Rank::Priority(0);
     const STALLED: Reason = Reason::Unfit(Fault::LogStalled);
-    const FULL: Reason = Reason::Unfit(Fault::DiskFull);
+    const FULL: Reason = Reason::Unfit(Fault::DiskTight);
 
     fn offer(
         probation: &mut Probation,
@@ -110,7 +110,7 @@ mod tests {
             Fault::LogStalled,
             Fault::NetworkImpaired,
             Fault::ApplyStalled,
-            Fault::DiskFull,
+            Fault::DiskTight,
         ];
         for (voters, case) in
             [2, 4].into_iter().flat_map(|voters| (0..32 << (2 * voters)).map(move |case: u64| (voters, case)))

@@ -15,14 +15,13 @@ use tokio::time::Instant;
 use vaultdb_kv::{failpoint, majority, NodeId};
 
 use super::decision::successors;
-use super::fitness::{examine, is_log_hung, Demand, Fault};
+use super::fitness::{examine, is_log_hung, is_paused, Demand, Fault};
 use super::transfer::{offer_to, voters_in_contact};
 use crate::context::Context;
-use crate::peer_status::exchange::health_of;
 use crate::raft::type_config::index_of;
 use crate::site::Rank;
 use crate::transport::connection::answer_within;
-use crate::transport::message::{Health, Offer, Request, Response};
+use crate::transport::message::{Offer, Request, Response};
 use crate::write::backlog::Backlog;
 
 /// This fills a packet even in a network with jumbo frames.
@@ -39,17 +38,10 @@ const STALL_SPREAD_MAX: Duration = Duration::from_secs(1);
 
 /// What a probe has found. There is a `replacement` if the leader cannot serve, and that voter can.
 pub(super) enum Outcome {
-    Health(Vec<(NodeId, Health)>),
     LargeMessages { have_passed: bool, replacement: Option<NodeId> },
     Calls { replacement: Option<NodeId> },
-    HungLog { replacement: Option<NodeId> },
+    Storage { fault: Fault, replacement: Option<NodeId> },
     Offer { asked: Duration, responses: Vec<(NodeId, Option<Response>)> },
-}
-
-pub(super) async fn ask_for_health(context: &Context) -> Outcome {
-    let mut voters = context.other_voters();
-    voters.retain(|id| context.peers.is_reachable(*id));
-    Outcome::Health(health_of(context, voters).await)
 }
 
 /// Asks the voters whose rank is `above` a given one, or all. `asked` is passed on to the outcome.
@@ -78,10 +70,16 @@ pub(super) async fn test_large_messages(context: &Context) -> Outcome {
     Outcome::LargeMessages { have_passed, replacement }
 }
 
-pub(super) async fn test_hung_log(context: &Context) -> Outcome {
+pub(super) async fn test_storage(context: &Context) -> Outcome {
     let replacement = find_replacement(context).await;
     tokio::time::sleep(STALL_SPREAD_MAX).await;
-    Outcome::HungLog { replacement: replacement.filter(|_| is_log_hung(context)) }
+    match is_paused(context) {
+        true => Outcome::Storage { fault: Fault::DiskPaused, replacement },
+        false => Outcome::Storage {
+            fault: Fault::LogStalled,
+            replacement: replacement.filter(|_| is_log_hung(context)),
+        },
+    }
 }
 
 /// Sends nothing to followers that call anyway.

@@ -13,6 +13,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use vaultdb_kv::disk::snapshot_cost;
 use vaultdb_kv::{Backoff, Histogram, NodeId};
 use vaultdb_storage::log::Payload;
 use vaultdb_storage::{Snapshot, Vote};
@@ -28,7 +29,6 @@ use super::type_config::{
     index_of, log_id, raft_log_id, raft_vote, vote, RaftSnapshot, RaftVote, TypeConfig,
 };
 use crate::log_entry::PeerNode;
-use crate::snapshot::room;
 use crate::snapshot::send::{self, SendLimit, STEP_MAX};
 use crate::snapshot::transfers::Transfers;
 use crate::transport::connection::{CallError, PeerConnection};
@@ -247,7 +247,7 @@ impl Peer {
                 log::warn!("{}: {error}", connections.peers.name(self.to));
                 transfer.give_up();
                 // The store frees the space of deleted data without a new entry, so no newer snapshot may ever take this one's place.
-                if room::with_margin(connections.store.stats().disk_bytes) < snapshot.bytes() {
+                if snapshot_cost(connections.store.stats().disk_bytes) < snapshot.bytes() {
                     connections.store.release_snapshot();
                 }
                 drop(snapshot);

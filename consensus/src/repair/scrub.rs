@@ -27,9 +27,6 @@ const COMMIT_CHECKS_MAX: u32 = 40;
 const STOP_CHECK: Duration = Duration::from_millis(50);
 /// Unused time, for example while waiting for a lock, that a verification may make up for by reading faster.
 const CREDIT_MAX: Duration = Duration::from_secs(1);
-/// A verification keeps the files that it reads, also after the store has replaced them. It starts over later if only this part
-/// of the room on the disk is left.
-const ROOM_DIVISOR: u64 = 2;
 
 /// The condition of this node's data, except for a corruption that the store knows.
 #[derive(Debug, Default)]
@@ -82,11 +79,12 @@ impl Scrubber {
         let mut next_ms = None;
         while wait_ms > 0 {
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+            let plan = scrubber.disk.plan();
             let mut pace = Pace {
                 integrity: integrity.clone(),
                 stopped: scrubber.context.fatal.subscribe(),
                 limit: RateLimit::new(options.bytes_per_second_max, CREDIT_MAX),
-                room_bytes_min: scrubber.disk.room_bytes().map_or(0, |room| room / ROOM_DIVISOR),
+                room_bytes_min: plan.room_bytes - plan.scrub_bytes,
                 disk: scrubber.disk.clone(),
             };
             let running = scrubber.clone();
@@ -171,6 +169,7 @@ struct Pace {
     integrity: Arc<Integrity>,
     stopped: watch::Receiver<Option<String>>,
     limit: RateLimit,
+    /// A verification keeps the files that it reads, also after the store has replaced them. With this little room, it starts over later.
     room_bytes_min: u64,
     disk: Arc<DiskBudget>,
 }
@@ -182,7 +181,7 @@ impl Pace {
         self.integrity.0.lock().scrubbed_bytes += bytes;
         let due = self.limit.reserve(bytes, Instant::now()).end;
         loop {
-            let lacks_room = self.disk.room_bytes().is_some_and(|room| room <= self.room_bytes_min);
+            let lacks_room = self.disk.plan().room_bytes <= self.room_bytes_min;
             if lacks_room || self.stopped.borrow().is_some() || self.stopped.has_changed().is_err() {
                 return false;
             }

@@ -5,21 +5,13 @@
 
 use std::time::Duration;
 
+use vaultdb_kv::disk::{snapshot_cost, SnapshotRoom};
 use vaultdb_kv::DiskBudget;
 use vaultdb_storage::{StateMachine, StorageError};
 
-/// Besides the snapshot, the log and the installation need this part of its size, within the next two limits.
-const MARGIN_DIVISOR: u64 = 100;
-const MARGIN_BYTES_MIN: u64 = 1 << 20;
-const MARGIN_BYTES_MAX: u64 = 64 << 20;
 /// Files are removed with their last reader, so their space comes a moment later.
 const FREED_CHECKS_MAX: u32 = 20;
 const FREED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The space that a snapshot of this size needs.
-pub fn with_margin(bytes: u64) -> u64 {
-    bytes.saturating_add((bytes / MARGIN_DIVISOR).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX))
-}
 
 /// Blocks. `bytes` are still to be received. `may_vacate_for` returns the last index of the snapshot while the invariant holds.
 pub fn make_room(
@@ -28,9 +20,8 @@ pub fn make_room(
     bytes: u64,
     may_vacate_for: impl Fn() -> Option<u64>,
 ) -> Result<(), String> {
-    let missing =
-        free_up(store, disk, with_margin(bytes), may_vacate_for).map_err(|error| error.to_string())?;
-    disk.set_missing_bytes((missing > 0).then_some(missing));
+    let missing = free_up(store, disk, bytes, may_vacate_for).map_err(|error| error.to_string())?;
+    disk.set_snapshot_missing(missing);
     match missing {
         0 => Ok(()),
         _ => Err(format!("the disk lacks {missing} bytes for the snapshot")),
@@ -41,59 +32,64 @@ pub fn make_room(
 fn free_up(
     store: &StateMachine,
     disk: &DiskBudget,
-    needed: u64,
+    bytes: u64,
     may_vacate_for: impl Fn() -> Option<u64>,
 ) -> Result<u64, StorageError> {
-    let missing_now = || store.free_bytes().map(|free| needed.saturating_sub(free.unwrap_or(u64::MAX)));
-    let missing_soon = || {
+    let free_now = || store.free_bytes().map(|free| free.unwrap_or(u64::MAX));
+    let free_soon = || {
         for _ in 0..FREED_CHECKS_MAX {
-            if missing_now()? == 0 {
+            if free_now()? >= snapshot_cost(bytes) {
                 break;
             }
             std::thread::sleep(FREED_CHECK_INTERVAL);
         }
-        missing_now()
+        free_now()
     };
-    // Such a store may be waiting for space, and the installation would wait for it.
-    let is_full = disk.usage().is_some_and(|usage| usage.read_only);
-    if missing_now()? == 0 && !is_full {
+    if free_now()? >= snapshot_cost(bytes) {
         return Ok(0);
     }
     store.release_snapshot();
-    let missing = missing_soon()?;
-    let store_bytes = store.vacatable_bytes()?;
-    // This question comes last, because another leader may have sent the missing entries meanwhile.
-    match may_vacate_for() {
-        Some(_) if missing > store_bytes => Ok(missing - store_bytes),
+    let free_bytes = free_soon()?;
+    let missing = snapshot_cost(bytes).saturating_sub(free_bytes);
+    match disk.plan().room_for_snapshot(bytes, free_bytes, store.vacatable_bytes()?) {
+        SnapshotRoom::BesideState => Ok(0),
+        SnapshotRoom::Missing { bytes } => Ok(bytes),
         // Leadership often moves among nearly full disks, and the next leader may still have the log. So the first offer is refused.
-        Some(_) if missing > 0 && disk.missing_bytes().is_none() => Ok(missing),
-        Some(index) if missing > 0 || is_full => {
+        SnapshotRoom::InPlaceOfState if disk.snapshot_missing() == 0 => Ok(missing),
+        SnapshotRoom::InPlaceOfState => {
+            // This question comes last, because another leader may have sent the missing entries meanwhile.
+            let Some(index) = may_vacate_for() else { return Ok(missing) };
             log::warn!("the snapshot does not fit beside the outdated data of this node: removing that");
             store.vacate(index);
-            missing_soon()
+            Ok(snapshot_cost(bytes).saturating_sub(free_soon()?))
         }
-        _ => Ok(missing),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::{DiskThresholds, DiskUsage};
+    use vaultdb_kv::{Command, Key};
     use vaultdb_storage::{LogId, Op, StoreOptions};
 
     use super::*;
 
     const APPLIED: u64 = 5;
 
-    /// Offers a snapshot to a node that refuses values and has a snapshot of its own. Returns what a read then finds.
+    /// Offers a snapshot that only fits in place of the state, for the second time. Returns what a read then finds.
     fn offer(may_vacate_for: impl Fn(&StateMachine) -> Option<u64>) -> Result<(), StorageError> {
-        let (dir, disk) = (tempfile::tempdir().expect("a directory"), DiskBudget::default());
+        let dir = tempfile::tempdir().expect("a directory");
         let store = StateMachine::open(dir.path(), StoreOptions::default())?;
-        store.apply(&[(LogId { term: 1, index: APPLIED }, Op::Blank)])?;
+        let set = Command::Set { pairs: vec![(Key::new("k").expect("short"), "v".into())] };
+        store.apply(&[(LogId { term: 1, index: APPLIED }, Op::Command(set.into()))])?;
         store.build_snapshot()?;
-        let usage = DiskUsage { free_bytes: 0, total_bytes: 1, read_only: true };
-        disk.record(usage, DiskThresholds { read_only: 1, resume: 1 });
-        make_room(&store, &disk, 0, || may_vacate_for(&store)).expect("the real disk has room");
+        // A sparse file makes the state so large that other tests cannot change the outcome by using the same disk.
+        let free_bytes = store.free_bytes()?.expect("on a disk");
+        let sparse = std::fs::File::create(dir.path().join("rocksdb/000001/sparse")).expect("created");
+        sparse.set_len(3 * free_bytes).expect("it takes no space");
+
+        let disk = DiskBudget::default();
+        disk.set_snapshot_missing(1);
+        make_room(&store, &disk, 2 * free_bytes, || may_vacate_for(&store)).expect_err("nothing is freed");
         store.view().map(drop)
     }
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::codec::FramedRead;
+use vaultdb_kv::disk::majority::SpaceReport;
 use vaultdb_kv::{decode, AdminError, LeaseId, LeaseTime, NodeId};
 use vaultdb_storage::{Checkpoint, LogId, SnapshotMeta, Vote};
 
@@ -136,6 +137,14 @@ pub struct Health {
     pub applied: u64,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceStatus {
+    pub health: Health,
+    pub report: SpaceReport,
+    /// The report comes from the measurement that the request has asked for.
+    pub has_measured: bool,
+}
+
 /// What a node knows of where the members are, itself included.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gossip {
@@ -248,6 +257,10 @@ pub enum Request {
     /// This call replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those are refused, and stay only because the
     /// position of a variant is its code.
     ExchangeStatus(Box<PeerStatus>),
+    /// Asks a voter for its disk space. With an index, it first applies the log up to there, and measures its disk anew.
+    GetSpace {
+        measure_after: Option<u64>,
+    },
 }
 
 impl Request {
@@ -321,6 +334,7 @@ pub enum Response {
     Alarms(Alarms),
     Report(Bytes),
     Status(Box<PeerStatus>),
+    Space(Box<SpaceStatus>),
 }
 
 impl Response {

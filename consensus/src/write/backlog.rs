@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use tokio::sync::{watch, Mutex, Semaphore};
+use tokio::sync::{watch, Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout, timeout_at};
 use vaultdb_storage::log::LogStore;
 
@@ -62,14 +62,19 @@ impl Backlog {
         self.log.save_vote(vote, done).is_ok() && matches!(synced.await, Ok(Ok(())))
     }
 
+    /// Counts a batch among those that wait on the leader, until the result is dropped.
+    pub fn enter_queue(&self, batch: &[SharedCommand]) -> Result<SemaphorePermit<'_>, ProposeError> {
+        let bytes = batch.iter().map(SharedCommand::weight).sum::<usize>().min(self.log_queue_bytes);
+        self.waiting.try_acquire_many(bytes as u32).map_err(|_| ProposeError::Overloaded)
+    }
+
     /// For the leader. Entries without a majority count, too, since they may all be committed at once.
     pub async fn wait_for_room(
         &self,
         batch: &[SharedCommand],
         deadline: Instant,
     ) -> Result<(), ProposeError> {
-        let bytes = batch.iter().map(SharedCommand::weight).sum::<usize>().min(self.log_queue_bytes);
-        let _waiting = self.waiting.try_acquire_many(bytes as u32).map_err(|_| ProposeError::Overloaded)?;
+        let _waiting = self.enter_queue(batch)?;
         let last = || self.log.bounds().last.map_or(0, |id| id.index);
         let room = async {
             let _turn = self.turn.lock().await;

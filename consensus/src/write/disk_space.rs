@@ -1,93 +1,173 @@
-//! A leader whose disk is nearly full refuses the writes of its peers that do not fit.
+//! The leader admits a client's write only if a majority of the voters has the disk space for it (ADR 38).
 //!
-//! Only for forwarded writes: each node checks the writes of its own clients earlier. Invariant: a refused command has
-//! reached no log, and each answer is at the position of its command.
+//! Invariant: a refused command has reached no log, and each response is at the position of its command.
 
 use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use vaultdb_kv::{DiskBudget, Shortage};
+use tokio::time::{sleep, timeout_at};
+use vaultdb_kv::disk::{delete_cost, write_cost};
+use vaultdb_kv::transaction::Operation;
+use vaultdb_kv::{Command, KeyBounds, KeySet, Shortage, Write};
+use vaultdb_storage::ReadFailure;
 
+use super::propose::Proposer;
+use super::space_ledger::{Cost, Reservation, SpaceLedger};
 use crate::api::ProposeError;
+use crate::context::Context;
 use crate::log_entry::SharedCommand;
+use crate::tasks::spawn_blocking;
 
-/// Passes `commands` to `take`, without those for which this node, as the leader, has no space. Returns one answer for each command.
-pub async fn admit<T, F>(
-    is_leader: bool,
-    disk_budget: &DiskBudget,
-    commands: Vec<SharedCommand>,
-    take: impl FnOnce(std::vec::IntoIter<SharedCommand>) -> F,
+/// A batch that waits for newer reports looks again after this time.
+const REPORT_POLL: Duration = Duration::from_millis(5);
+/// The record of a key takes about this much besides the key.
+const RECORD_OVERHEAD_BYTES: u64 = 100;
+
+pub struct SpaceAdmission {
+    context: Arc<Context>,
+    proposer: Arc<Proposer>,
+    ledger: Arc<SpaceLedger>,
+    /// This lock is fair, so batches go on in the order of their arrival.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl SpaceAdmission {
+    pub fn new(context: Arc<Context>, proposer: Arc<Proposer>, ledger: Arc<SpaceLedger>) -> Self {
+        Self { context, proposer, ledger, turn: Default::default() }
+    }
+
+    /// Passes the commands for which there is space to `take`. Returns one response for each command.
+    pub async fn admit<T, F>(
+        &self,
+        commands: Vec<SharedCommand>,
+        deadline: Instant,
+        take: impl FnOnce(std::vec::IntoIter<SharedCommand>) -> F,
+    ) -> Vec<Result<T, ProposeError>>
+    where
+        F: Future<Output = Vec<Result<T, ProposeError>>>,
+    {
+        match self.reserve(&commands, deadline).await {
+            // The reservation must last until the commands are in the log.
+            Ok(Some(reservation)) => take_admitted(commands, &reservation.refusals, take).await,
+            // This node does not lead, which `take` reports.
+            Ok(None) => take(commands.into_iter()).await,
+            Err(error) => commands.iter().map(|_| Err(error.clone())).collect(),
+        }
+    }
+
+    /// Waits while the batch fits only once the writes in flight are measured, or once a paused leader has a successor.
+    async fn reserve(
+        &self,
+        commands: &[SharedCommand],
+        deadline: Instant,
+    ) -> Result<Option<Reservation<'_>>, ProposeError> {
+        let _queued = self.proposer.backlog.enter_queue(commands)?;
+        let reserve = async {
+            let _turn = self.turn.lock().await;
+            let mut costs = Vec::with_capacity(commands.len());
+            for command in commands {
+                costs.push(self.cost(command).await);
+            }
+            while self.context.is_leader() {
+                if let Some(reservation) = self.ledger.reserve(&costs, Instant::now()) {
+                    return Some(reservation);
+                }
+                sleep(REPORT_POLL).await;
+            }
+            None
+        };
+        let expired =
+            |_| self.context.disk_budget.pause().map_or(ProposeError::Overloaded, ProposeError::OutOfSpace);
+        timeout_at(deadline.into(), reserve).await.map_err(expired)
+    }
+
+    async fn cost(&self, command: &SharedCommand) -> Cost {
+        let bytes = command.weight() as u64;
+        let mut cost = Cost::default();
+        if command.inner.grows() {
+            cost.value_bytes = write_cost(bytes);
+        }
+        let deletes = command.inner.delete_count() as u64;
+        if deletes == 0 {
+            return cost;
+        }
+        if cost.value_bytes == 0 {
+            cost.key_delete_bytes =
+                delete_cost(command.inner.payload_bytes() as u64 + deletes * RECORD_OVERHEAD_BYTES);
+        }
+        // The store is not asked while there is space to delete all of its keys.
+        let ranges = deleted_ranges(&command.inner);
+        let all_keys_bytes = delete_cost(self.context.disk_budget.store().record_bytes);
+        if !ranges.is_empty() && !self.ledger.fit_deletes(all_keys_bytes) {
+            cost.range_delete_bytes =
+                Box::pin(self.record_bytes(ranges)).await.map_or(all_keys_bytes, delete_cost);
+        }
+        cost
+    }
+
+    async fn record_bytes(&self, ranges: Vec<KeyBounds>) -> Option<u64> {
+        let store = self.context.store.clone();
+        let measure = move || -> Result<u64, ReadFailure> {
+            let history = store.history(true)?;
+            ranges.iter().map(|range| history.record_bytes(range)).sum()
+        };
+        spawn_blocking(measure).await.ok()?.ok()
+    }
+}
+
+fn deleted_ranges(command: &Command) -> Vec<KeyBounds> {
+    let Command::ConditionalWrite(conditional) = command.bare() else { return Vec::new() };
+    let Write::Txn(txn) = &conditional.write else { return Vec::new() };
+    let range = |operation: &Operation| match operation {
+        Operation::Delete { keys: KeySet::Range(bounds), .. } => Some(bounds.clone()),
+        _ => None,
+    };
+    txn.operations().filter_map(range).collect()
+}
+
+/// `refusals` has the positions of the commands that are left out, in ascending order.
+async fn take_admitted<C, T, F>(
+    mut commands: Vec<C>,
+    refusals: &[(usize, Shortage)],
+    take: impl FnOnce(std::vec::IntoIter<C>) -> F,
 ) -> Vec<Result<T, ProposeError>>
 where
     F: Future<Output = Vec<Result<T, ProposeError>>>,
 {
-    // If another node leads, its disk is what counts: `take` refuses.
-    let refusal = |command| if is_leader { refusal(disk_budget, command) } else { None };
-    let refusals: Vec<Option<Shortage>> = commands.iter().map(refusal).collect();
-    if refusals.iter().all(Option::is_none) {
-        return take(commands.into_iter()).await;
+    for (position, _) in refusals.iter().rev() {
+        commands.remove(*position);
     }
-    let all = commands.into_iter().zip(&refusals);
-    let taken: Vec<_> = all.filter(|(_, refusal)| refusal.is_none()).map(|(command, _)| command).collect();
-    let mut answers = match taken.is_empty() {
-        true => Vec::new(),
-        false => take(taken.into_iter()).await,
+    let admitted = commands.len();
+    let mut responses = if admitted == 0 { Vec::new() } else { take(commands.into_iter()).await };
+    responses
+        .resize_with(admitted, || Err(ProposeError::Unknown { reason: "consensus did not respond".into() }));
+    for (position, shortage) in refusals {
+        responses.insert(*position, Err(ProposeError::OutOfSpace(shortage.clone())));
     }
-    .into_iter();
-    let unanswered = || Err(ProposeError::Unknown { reason: "consensus did not respond".into() });
-    refusals
-        .into_iter()
-        .map(|refusal| match refusal {
-            Some(shortage) => Err(ProposeError::OutOfSpace(shortage)),
-            None => answers.next().unwrap_or_else(unanswered),
-        })
-        .collect()
-}
-
-fn refusal(disk_budget: &DiskBudget, command: &SharedCommand) -> Option<Shortage> {
-    let bytes = u64::try_from(command.inner.payload_bytes()).unwrap_or(u64::MAX);
-    disk_budget.reserve_command(&command.inner, bytes)
+    responses
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::FutureExt;
-    use vaultdb_kv::{Command, DiskThresholds, DiskUsage, Key};
 
     use super::*;
 
-    /// Only writes that add data are refused. The others keep their order, and an empty batch is not passed on.
     #[test]
-    fn each_command_has_its_own_answer() {
-        let disk_budget = DiskBudget::new("n", Arc::default());
-        let set = || SharedCommand::new(Arc::new(Command::Set { pairs: vec![] }));
-        let delete = |key: &str| {
-            let key = Key::new(key.to_owned()).expect("a key");
-            SharedCommand::new(Arc::new(Command::Delete { key }))
-        };
-        let take = |commands: std::vec::IntoIter<SharedCommand>| async move {
-            commands
-                .map(|command| match &*command.inner {
-                    Command::Delete { key } => Ok(key.as_bytes().to_vec()),
-                    _ => Ok(b"set".to_vec()),
-                })
-                .collect()
-        };
-        let answer = |commands: Vec<SharedCommand>| {
-            admit(true, &disk_budget, commands, take).now_or_never().expect("nothing to wait for")
-        };
-        assert_eq!(answer(vec![set(), delete("a")]), [Ok(b"set".to_vec()), Ok(b"a".to_vec())]);
-
-        let lines = DiskThresholds { read_only: 80, resume: 100 };
-        disk_budget.record(DiskUsage { free_bytes: 1, total_bytes: 1_000, read_only: true }, lines);
-        let shortage = Shortage { node: "n".into(), free_bytes: 1, needed_bytes: 100 };
+    fn each_command_has_its_own_response() {
+        let shortage = Shortage::new("n".into(), 1, 100);
         let refused = || Err(ProposeError::OutOfSpace(shortage.clone()));
-        let answers = answer(vec![set(), delete("a"), set(), delete("b")]);
-        assert_eq!(answers, [refused(), Ok(b"a".to_vec()), refused(), Ok(b"b".to_vec())]);
-        let nothing_left = |_| async { panic!("passed on") };
-        let answers: Option<Vec<Result<(), _>>> =
-            admit(true, &disk_budget, vec![set()], nothing_left).now_or_never();
-        assert_eq!(answers, Some(vec![Err(ProposeError::OutOfSpace(shortage.clone()))]));
+        let respond = |commands: &str, positions: &[usize]| {
+            let refusals = Vec::from_iter(positions.iter().map(|position| (*position, shortage.clone())));
+            let take = async |commands: std::vec::IntoIter<char>| {
+                assert!(commands.len() > 0, "an empty batch was passed on");
+                commands.map(Ok).collect()
+            };
+            take_admitted(commands.chars().collect(), &refusals, take).now_or_never().expect("nothing waits")
+        };
+        assert_eq!(respond("ab", &[]), [Ok('a'), Ok('b')]);
+        assert_eq!(respond("abcde", &[0, 2, 4]), [refused(), Ok('b'), refused(), Ok('d'), refused()]);
+        assert_eq!(respond("a", &[0]), [refused()]);
     }
 }

@@ -1,7 +1,8 @@
 //! The way of a batch of writes into the leader's log.
 //!
 //! 1. `forward`: a follower sends the batch to the leader.
-//! 2. `disk_space`: a leader whose disk is nearly full refuses the forwarded writes that add data.
+//! 2. `disk_space`: the leader refuses the writes for which no majority has space. `space_ledger` keeps the account, and
+//!    `space_reports` asks the voters.
 //! 3. `revision_time`: the leader stamps the batch with its clock.
 //! 4. `propose`: hands it to openraft, and answers each write once it is applied.
 //! 5. `early_ack`: instead of that, for `ack=leader`, answers once the leader's own disk has it. `pending_starts` tells it when
@@ -12,8 +13,9 @@
 pub mod backlog;
 pub mod disk_space;
 pub mod early_ack;
-pub mod follower_space;
 pub mod forward;
 mod pending_starts;
 pub mod propose;
 pub mod revision_time;
+pub mod space_ledger;
+pub mod space_reports;

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use vaultdb_consensus::RaftOptions;
 use vaultdb_kit::clusters::{eventually, Cluster, Plan};
-use vaultdb_kv::{Command, DiskThresholds, DiskUsage, FaultKind, Key};
+use vaultdb_kit::disks::{keep_free, RESERVE_BYTES};
+use vaultdb_kv::{Command, FaultKind, Key};
 
 /// Deleting an absent key adds no history, so snapshots keep their size.
 fn deletes(count: usize, key_bytes: usize) -> Vec<Arc<Command>> {
@@ -49,11 +50,9 @@ async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_a
     let leader = cluster.leader().await;
     let [slow, fast] = cluster.others(&[leader])[..] else { panic!("two others") };
     let name = |node: usize| cluster.nodes[node].status().node.name;
-    let free_bytes = if disks_are_full { 40 } else { 1 << 39 };
-    let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only: disks_are_full };
     // On all nodes, or the leader would hand over to one with space.
-    for budget in cluster.disk_budgets.values() {
-        budget.record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    if disks_are_full {
+        cluster.disk_budgets.values().for_each(|disk| keep_free(disk, RESERVE_BYTES));
     }
     let fault = FaultKind::PeerDelay { peer: Some(name(slow)), delay: Duration::from_millis(500) };
     cluster.faults.inject(fault, Duration::from_secs(60)).unwrap();

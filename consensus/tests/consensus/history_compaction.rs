@@ -4,17 +4,10 @@ use std::sync::Arc;
 
 use vaultdb_consensus::HistoryOptions;
 use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan};
-use vaultdb_kv::{unix_ms, ApplyResult, Command, DiskThresholds, DiskUsage, Refusal};
+use vaultdb_kit::disks::{keep_free, RESERVE_BYTES};
+use vaultdb_kv::{unix_ms, ApplyResult, Command, Refusal};
 
-const VALUE_BYTES: usize = 100_000;
-
-fn measure(cluster: &Cluster, free_bytes: u64) {
-    let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only: false };
-    cluster
-        .disk_budgets
-        .values()
-        .for_each(|disk| disk.record(usage, DiskThresholds { read_only: 0, resume: 0 }));
-}
+const VALUE_BYTES: usize = 500_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_regular_client_keeps_its_history_across_restarts_until_the_disk_needs_the_space() {
@@ -51,7 +44,10 @@ async fn a_regular_client_keeps_its_history_across_restarts_until_the_disk_needs
     for node in all {
         cluster.restart(node).await;
     }
-    measure(&cluster, 24 * VALUE_BYTES as u64);
+    // The history may take half of the room, so 12 of these values stay.
+    for disk in cluster.disk_budgets.values() {
+        keep_free(disk, RESERVE_BYTES + disk.store().headroom_bytes + 24 * VALUE_BYTES as u64);
+    }
     let mut last = 0;
     for _ in 0..20 {
         last = cluster.put_among(&all, "k", &"v".repeat(VALUE_BYTES)).await.applied.revision;

@@ -6,7 +6,8 @@ use vaultdb_consensus::transport::{Request, Response};
 use vaultdb_consensus::{Consensus, Site, Timing};
 use vaultdb_kit::clusters::rough_peer::RoughPeer;
 use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan, PRIORITY_DELAY};
-use vaultdb_kv::{AdminError, DiskThresholds, DiskUsage};
+use vaultdb_kit::disks::set_state;
+use vaultdb_kv::{AdminError, DiskState};
 
 /// node0 is the tiebreaker and founds the cluster. node2 is preferred. Each has a zone of its own.
 fn site(name: &str) -> Site {
@@ -63,14 +64,10 @@ async fn the_choice_of_an_operator_holds_until_the_preferred_voter_has_restarted
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_does_not_return_to_a_full_disk() {
     let cluster = start(Plan::default()).await;
-    let measure = |free_bytes| {
-        let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only: free_bytes < 80 };
-        cluster.disk_budgets["node2"].record(usage, DiskThresholds { read_only: 80, resume: 100 });
-    };
-    measure(40);
+    set_state(&cluster.disk_budgets["node2"], DiskState::Tight);
     wait_until_leads(&cluster, 1).await;
     assert_keeps_leading(&cluster, 1).await;
-    measure(1 << 30);
+    set_state(&cluster.disk_budgets["node2"], DiskState::Open);
     wait_until_leads(&cluster, 2).await;
     cluster.stop().await;
 }
@@ -121,10 +118,7 @@ async fn disks_that_fill_together_cause_no_election() {
     // The leader now remembers that the others have space.
     leader.alarms_of_peers().await;
     let mut leadership = leader.subscribe_leadership();
-    let fill = |name: &String| {
-        let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: true };
-        cluster.disk_budgets[name].record(usage, DiskThresholds { read_only: 80, resume: 100 });
-    };
+    let fill = |name: &String| set_state(&cluster.disk_budgets[name], DiskState::Tight);
     fill(&leader.status().node.name);
     // The others notice at their next measurement.
     tokio::time::sleep(Duration::from_millis(1_200)).await;
@@ -154,8 +148,7 @@ async fn sites_are_known_of_members_that_are_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_preferred_voter_with_a_full_disk_does_not_lead() {
     let cluster = start(Plan::default()).await;
-    let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: true };
-    cluster.disk_budgets["node2"].record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    set_state(&cluster.disk_budgets["node2"], DiskState::Tight);
     wait_until_leads(&cluster, 1).await;
     cluster.stop().await;
 }

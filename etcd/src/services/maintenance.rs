@@ -103,7 +103,7 @@ async fn hash_at(call: &Call, revision: Option<Revision>) -> Result<(u32, Revisi
 }
 
 pub(super) fn alarms(status: &NodeStatus) -> impl Iterator<Item = AlarmType> {
-    let is_full = status.disk.as_ref().is_some_and(|disk| disk.read_only);
+    let is_full = status.disk.as_ref().is_some_and(|disk| !disk.is_open());
     types(Alarms { is_full, is_corrupt: is_corrupt(status) })
 }
 
@@ -113,7 +113,7 @@ fn types(Alarms { is_full, is_corrupt }: Alarms) -> impl Iterator<Item = AlarmTy
 
 /// The size of the store at which writes are refused.
 pub(super) fn quota_bytes(status: &NodeStatus) -> Option<u64> {
-    let fitting = status.store.disk_bytes.saturating_add(status.disk_room_bytes?);
+    let fitting = status.store.disk_bytes.saturating_add(status.disk?.room_bytes);
     Some(fitting.min(status.quota_bytes.unwrap_or(u64::MAX)))
 }
 

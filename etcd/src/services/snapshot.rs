@@ -26,8 +26,6 @@ use crate::stream;
 const MESSAGE_BYTES: usize = 64 * 1024;
 /// Messages that wait for the client.
 const MESSAGES_MAX: usize = 16;
-/// The temporary file may take this part of the disk space that is left for writes.
-const ROOM_DIVISOR: u64 = 2;
 /// Longer than an election.
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -81,10 +79,7 @@ async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, 
         // The file has the hashes of their passwords.
         call.caller.check(&Need::Admin)?;
     }
-    let status = node.status().await;
-    // Operators take a snapshot before they mend a store that is over its quota, and so has no room.
-    let free = status.disk.filter(|disk| disk.read_only).map(|disk| disk.free_bytes);
-    let room = free.or(status.disk_room_bytes).map_or(u64::MAX, |bytes| bytes / ROOM_DIVISOR);
+    let room = node.status().await.disk.map_or(u64::MAX, |disk| disk.scratch_bytes);
     let scratch_dir = shared.options.scratch_dir.clone();
     let (blocks_in, mut blocks) = channel::<Result<Bytes, Error>>(1);
     let (blobs_in, mut blobs) = channel(MESSAGES_MAX);

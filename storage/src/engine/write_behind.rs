@@ -22,7 +22,7 @@ use super::recent_values::RecentValues;
 use super::rocksdb::database::RocksEngine;
 use super::rocksdb::event_cursor::EventCursor;
 use super::rocksdb::view::RocksView;
-use super::rocksdb::{event_blocks, leases, metadata, scan, settings, staging};
+use super::rocksdb::{event_blocks, leases, metadata, scan, staging};
 use super::summaries::{for_each_stretch, Summaries};
 use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
@@ -92,7 +92,7 @@ impl WriteBehindEngine {
             rocks,
             buffer: RwLock::default(),
             // The buffer becomes files, too, which a small disk must have room for.
-            bytes_max: options.pending_bytes_max.min(settings::compaction_bytes(&options.disk) as usize),
+            bytes_max: options.pending_bytes_max.min(options.disk.plan().compaction_bytes as usize),
             recent: RecentValues::default(),
             write_lock: Mutex::default(),
             failure: OnceLock::new(),

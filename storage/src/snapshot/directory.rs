@@ -23,7 +23,7 @@ use super::content::{Snapshot, Source};
 use super::description::{self, SnapshotMeta};
 use super::partial::{self, PartialSlot, PartialSnapshot};
 use super::receiver::SnapshotReceiver;
-use crate::disk_space::DiskSpace;
+use crate::disk_space::measure_volume;
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::rocksdb::database::RocksEngine;
 use crate::engine::write_behind::WriteBehindEngine;
@@ -215,7 +215,7 @@ impl SnapshotDir {
 
     /// Of the file system.
     pub(crate) fn free_bytes(&self) -> Result<u64, StorageError> {
-        let space = DiskSpace::of(&self.dir).map_err(StorageError::io("cannot measure the free space"))?;
+        let space = measure_volume(&self.dir).map_err(StorageError::io("cannot measure the free space"))?;
         Ok(space.free_bytes)
     }
 

@@ -369,7 +369,7 @@ impl<'s> History<'s> {
         let kept = self.bytes_from(below)?;
         match self.bytes_from(0)? - kept {
             0 => Ok(below == wanted),
-            bytes if bytes < kept && when == Cleanup::IfLarge && self.state.disk.has_room_for_copy() => {
+            bytes if bytes < kept && when == Cleanup::IfLarge && self.state.disk.plan().has_room_for_copy => {
                 Ok(false)
             }
             bytes => {

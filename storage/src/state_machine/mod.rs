@@ -33,7 +33,8 @@ use parking_lot::Mutex;
 use vaultdb_kv::backup::RestoreStep;
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    failpoint, Applied, Key, KeyBounds, MemberAddr, NodeId, Revision, Settings, Tokens, Versioned, Versions,
+    failpoint, Applied, DiskBudget, Key, KeyBounds, MemberAddr, NodeId, Revision, Settings, Tokens,
+    Versioned, Versions,
 };
 
 use self::backend::Backend;
@@ -369,7 +370,7 @@ impl StateMachine {
     /// the files of the store at first, but becomes a second copy as those are rewritten.
     pub fn renew_snapshot(&self) -> Result<Snapshot, StorageError> {
         match &self.backend {
-            Backend::Disk { snapshots, .. } if !self.state.disk.has_room_for_copy() => {
+            Backend::Disk { snapshots, .. } if !self.state.disk.plan().has_room_for_copy => {
                 let _guard = self.snapshot_lock.lock();
                 let applied = self.applied();
                 self.flush()?;
@@ -386,6 +387,10 @@ impl StateMachine {
         if let Some(current) = snapshots.current().filter(Snapshot::has_files) {
             snapshots.keep_only(current.meta().applied.clone());
         }
+    }
+
+    pub fn disk(&self) -> &DiskBudget {
+        &self.state.disk
     }
 
     /// The space on the disk as of now; `None` for a store in memory.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustix::fs::{fallocate, flock, FallocateFlags, FlockOperation};
 
+use crate::disk_space::lacks_space;
 use crate::durable_fs;
 use crate::page_cache::{self, IoMode, PageWriter, Source};
 
@@ -121,7 +122,7 @@ impl Disk for RealDisk {
         }
         let synced = self.dir.sync_all();
         // A lack of space need not be remembered: the creator of a segment starts over, and the remover ends the log.
-        *has_failed = synced.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::StorageFull);
+        *has_failed = synced.as_ref().is_err_and(|error| !lacks_space(error));
         synced
     }
 

@@ -10,8 +10,6 @@ use super::sector::SECTOR_BYTES;
 
 /// Offsets in a segment have 32 bits.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
-/// A new segment takes at most this part of the free space.
-const FREE_DIVISOR: u64 = 32;
 const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
 #[derive(Debug, Clone)]
@@ -37,8 +35,7 @@ pub struct LogOptions {
 
 impl LogOptions {
     pub(super) fn segment_sectors(&self) -> u64 {
-        let fitting = self.disk.usage().map_or(u64::MAX, |usage| usage.free_bytes / FREE_DIVISOR);
-        let bytes_max = fitting.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        let bytes_max = self.disk.plan().segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         bytes_max.min(self.segment_bytes as u64).div_ceil(SECTOR_BYTES as u64)
     }
 }

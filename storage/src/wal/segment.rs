@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile};
 use super::sector::SECTOR_BYTES;
+use crate::disk_space::lacks_space;
 use crate::page_cache::{IoMode, Source};
 
 /// Zeros written between two syncs: about a millisecond, by which concurrent appends may be delayed. With 1 MiB their
@@ -74,7 +75,7 @@ pub(super) fn create(disk: &dyn Disk, new: NewSegment, stop: &AtomicBool) -> io:
     // Filling meets the cause of a failure again, unless the file system just cannot allocate.
     let is_allocated = !is_filled && file.allocate(sectors * SECTOR_BYTES as u64).is_ok();
     if let Err(error) = if is_allocated { file.sync() } else { fill(&*file, 0, sectors, stop) } {
-        if error.kind() == io::ErrorKind::StorageFull {
+        if lacks_space(&error) {
             // Frees the space for others. The first error is the one to report.
             drop(disk.remove(&unfinished));
         }

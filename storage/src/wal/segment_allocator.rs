@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::completions::Completions;
 use super::disk::Disk;
 use super::segment::{self, NewSegment, Segment};
+use crate::disk_space::lacks_space;
 use crate::worker::Worker;
 
 /// Each purge queues two removals: one of cached entries, and one of segments.
@@ -67,7 +68,7 @@ impl SegmentAllocator {
             match next.recv() {
                 Ok(Ok(segment)) => return Ok(segment),
                 // There may be space again by now.
-                Ok(Err(error)) if error.kind() == io::ErrorKind::StorageFull => {}
+                Ok(Err(error)) if lacks_space(&error) => {}
                 Ok(Err(error)) => return Err(error),
                 Err(_) => return Err(io::Error::other("the thread that creates segments has ended")),
             }
@@ -110,7 +111,7 @@ fn create_segments(
         match &result {
             Ok(_) => {}
             Err(error) if stop.load(Ordering::Relaxed) => log::debug!("segment {}: {error}", new.number),
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            Err(error) if lacks_space(&error) => {
                 log::warn!("no space for the next segment of the Raft log: {error}");
             }
             Err(error) => {

@@ -4,5 +4,6 @@
 
 pub mod client_certificates;
 pub mod clusters;
+pub mod disks;
 pub mod fake_node;
 pub mod http;

@@ -15,8 +15,9 @@ use vaultdb_consensus::{
     Autopilot, Consensus, ConsensusConfig, HistoryOptions, LogPayload, NodeOptions, RaftOptions,
     ScrubOptions, Site, StartError, Stores, Timing,
 };
+use vaultdb_kv::disk::{DiskSettings, Volume};
 use vaultdb_kv::faults::FAULT_DURATION_MAX;
-use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage, FaultKind, Faults};
+use vaultdb_kv::{DiskBudget, FaultKind, Faults};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::sim_disk::{Image, SimDisk};
 use vaultdb_storage::{DiskLog, LogOptions, Snapshot, StateMachine, StoreOptions};
@@ -291,8 +292,8 @@ impl Node {
     /// Lasts until the process ends.
     pub fn fill_disk(&self, is_full: bool) {
         let free_bytes = if is_full { 1 << 30 } else { 1 << 39 };
-        let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only: is_full };
-        self.disk_budget.record(usage, DiskThresholds { read_only: 2 << 30, resume: 3 << 30 });
+        let settings = DiskSettings { free_bytes_min: 2 << 30, ballast_bytes: 0, quota_bytes: None };
+        self.disk_budget.measure(&settings, Volume { total_bytes: 1 << 40, free_bytes, ..Volume::default() });
     }
 
     pub fn set_wall_error(&mut self, ahead_ms: i64) {

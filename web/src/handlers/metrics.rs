@@ -12,7 +12,7 @@ use vaultdb_actors::{
 use vaultdb_edge::exposition::{write_backup, write_quotas, Page, Seconds};
 use vaultdb_edge::Caller;
 use vaultdb_kv::follow::Phase;
-use vaultdb_kv::{unix_ms, DiskUsage, Health, MemberRole};
+use vaultdb_kv::{unix_ms, DiskPlan, DiskState, Health, MemberRole};
 
 use crate::response::reply::{Media, Reply};
 use crate::worker::{Shared, Worker};
@@ -175,11 +175,20 @@ fn write_store(page: &mut Page, status: &NodeStatus) {
     page.gauge("vaultdb_server_uptime_seconds", "Time since the process started.", uptime);
 }
 
-fn write_disk(page: &mut Page, disk: &DiskUsage) {
+fn write_disk(page: &mut Page, disk: &DiskPlan) {
     page.gauge("vaultdb_disk_free_bytes", "Free bytes on the disk of the data directory.", disk.free_bytes);
     page.gauge("vaultdb_disk_total_bytes", "Size of the disk of the data directory.", disk.total_bytes);
-    let help = "Whether writes that set a value are refused for lack of disk space.";
-    page.gauge("vaultdb_disk_read_only", help, u8::from(disk.read_only));
+    page.gauge(
+        "vaultdb_disk_room_bytes",
+        "Bytes that may be used before the disk is tight.",
+        disk.room_bytes,
+    );
+    let help = "Whether this node has no room for new values.";
+    page.gauge("vaultdb_disk_read_only", help, u8::from(!disk.is_open()));
+    let mut family = page.family("vaultdb_disk_state", "gauge", "Whether the disk is in this state.");
+    for state in DiskState::ALL {
+        family.value(&[("state", state.as_str())], u8::from(disk.state == state));
+    }
 }
 
 fn write_times(page: &mut Page, times: &WriteTimes) {

@@ -9,7 +9,7 @@ use vaultdb_actors::{
     NodeInfo, NodeStatus, RaftState, SettingStatus, StoreStats, TransferStatus, ZoneStatus,
 };
 use vaultdb_kv::settings::{Origin, SettingValue};
-use vaultdb_kv::{MemberRole, NodeId, Revision};
+use vaultdb_kv::{DiskPlan, MemberRole, NodeId, Revision};
 
 /// `GET /status`. Before a node has joined a cluster, its state is `starting` and its id `null`.
 #[derive(Serialize, Deserialize)]
@@ -21,6 +21,9 @@ pub struct StatusView {
     pub store: StoreView,
     #[serde(skip_deserializing)]
     memory: MemoryBudget,
+    /// This is `null` with `-inmem`.
+    #[serde(skip_deserializing)]
+    disk: Option<DiskView>,
     #[serde(default)]
     pub zones: Vec<ZoneView>,
     #[serde(default)]
@@ -59,6 +62,7 @@ impl StatusView {
             raft: cluster.map(RaftView::of).unwrap_or_default(),
             store: StoreView { revision, oldest_revision, keys_estimate, disk_bytes, cache },
             memory: status.memory,
+            disk: status.disk.map(DiskView::of),
             zones: cluster.into_iter().flat_map(ClusterStatus::zones).map(ZoneView::of).collect(),
             follow: FollowStatus { credentials: None, ..status.follow },
             backup: status.backup.map(BackupView::of),
@@ -175,6 +179,20 @@ pub struct StoreView {
     pub disk_bytes: u64,
     #[serde(skip_deserializing)]
     cache: CacheStats,
+}
+
+#[derive(Serialize)]
+struct DiskView {
+    state: &'static str,
+    free_bytes: u64,
+    total_bytes: u64,
+    room_bytes: u64,
+}
+
+impl DiskView {
+    fn of(DiskPlan { state, free_bytes, total_bytes, room_bytes, .. }: DiskPlan) -> Self {
+        Self { state: state.as_str(), free_bytes, total_bytes, room_bytes }
+    }
 }
 
 #[derive(Serialize, Deserialize)]

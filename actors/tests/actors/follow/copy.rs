@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use vaultdb_actors::{watch, ActorFault, EventKind, Options, WatchRequest};
+use vaultdb_kit::disks::{set_free, RESERVE_BYTES};
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{
-    version, Command, DiskBudget, DiskThresholds, DiskUsage, Health, KeyBounds, KeySet, ReadError, Refusal,
-};
+use vaultdb_kv::{version, Command, DiskBudget, Health, KeyBounds, KeySet, ReadError, Refusal};
 
 use super::standby::{lease, numbered, Standby, VALUE_BYTES_MAX};
 use crate::common::{options, until, within};
@@ -176,14 +175,10 @@ async fn a_key_beyond_the_limits_is_named_until_it_is_gone() {
 async fn a_copy_is_committed_only_if_the_disk_has_room_for_it() {
     let budget = Arc::<DiskBudget>::default();
     let standby = Standby::with(Options { disk_budget: budget.clone(), ..options() }).await;
-    let measure = |free_bytes| {
-        let usage = DiskUsage { free_bytes, total_bytes: 1 << 30, read_only: false };
-        budget.record(usage, DiskThresholds { read_only: 0, resume: 0 });
-    };
-    measure(1_000);
+    set_free(&budget, RESERVE_BYTES + 1_000);
     standby.source.write(numbered(0..100, Some("v")), None);
     standby.start().await.unwrap();
     standby.until_problem(Phase::Copying, "free bytes to commit").await;
-    measure(1 << 20);
+    set_free(&budget, RESERVE_BYTES + (1 << 20));
     standby.until_equal().await;
 }

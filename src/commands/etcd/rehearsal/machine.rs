@@ -10,14 +10,15 @@ use std::time::Duration;
 use rustix::fs::{access, statfs, Access};
 use rustix::process::geteuid;
 use socket2::{Domain, Socket, Type};
-use vaultdb_actors::{spare_disk_bytes, SpaceOptions};
 use vaultdb_config::Config;
+use vaultdb_kv::disk::spare_bytes;
 use vaultdb_kv::units::show_size;
-use vaultdb_storage::DiskSpace;
+use vaultdb_storage::measure_volume;
 
 use super::report::Report;
 use crate::etcd_layout::Layout;
 use crate::etcd_mode::EtcdSetup;
+use crate::node_options::disk_settings;
 
 /// These are the numbers in statfs(2) of ext4, XFS, btrfs, ZFS, F2FS, tmpfs and overlayfs.
 const WITH_HARD_LINKS: [i128; 7] =
@@ -89,10 +90,10 @@ pub fn check_space(
     snapshot_bytes: u64,
     converted_bytes: u64,
 ) {
-    let options = SpaceOptions::new(layout.home(), config.disk_free_bytes_min, config.ballast_bytes);
+    let settings = disk_settings(config);
     check_free(report, &layout.home(), |total_bytes| {
         // The sorted copy is gone by the time that the node needs its reserve.
-        converted_bytes + snapshot_bytes.max(spare_disk_bytes(&options, total_bytes))
+        converted_bytes + snapshot_bytes.max(spare_bytes(&settings, total_bytes))
     });
     if let Some(dir) = &layout.wal_dir {
         check_free(report, dir, |_| LOG_SEGMENTS * config.wal_segment_bytes);
@@ -102,7 +103,7 @@ pub fn check_space(
 /// `needed_bytes` gets the size of the file system.
 fn check_free(report: &Report, dir: &Path, needed_bytes: impl Fn(u64) -> u64) {
     let what = format!("disk space in {}", dir.display());
-    let space = match DiskSpace::of(dir) {
+    let space = match measure_volume(dir) {
         Ok(space) => space,
         Err(error) => return report.unchecked(&what, error),
     };

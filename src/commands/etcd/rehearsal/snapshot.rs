@@ -10,7 +10,7 @@ use vaultdb_kv::etcd_member::Url;
 use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::text;
 use vaultdb_kv::units::show_size;
-use vaultdb_storage::DiskSpace;
+use vaultdb_storage::measure_volume;
 
 use super::arguments::RehearsalArgs;
 use crate::commands::etcd::flags::Flags;
@@ -97,7 +97,7 @@ fn read_token(file: &Path) -> Result<String, String> {
 async fn save(etcd: &RunningEtcd, scratch: &Path) -> Result<Snapshot, String> {
     let status = etcd.status().await?;
     let expected_bytes = status.db_size.unsigned_abs();
-    let free_bytes = DiskSpace::of(scratch).map_err(|error| error.to_string())?.free_bytes;
+    let free_bytes = measure_volume(scratch).map_err(|error| error.to_string())?.free_bytes;
     let bytes_max = free_bytes.saturating_sub(LEFT_FREE_BYTES) / COPIES;
     if expected_bytes > bytes_max {
         let needed = show_size(expected_bytes.saturating_mul(COPIES).saturating_add(LEFT_FREE_BYTES));

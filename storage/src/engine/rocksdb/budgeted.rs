@@ -17,8 +17,7 @@ use rocksdb::{
 };
 use vaultdb_kv::{DiskBudget, KeyBounds, StoreSpace};
 
-use super::settings;
-use crate::disk_space::{is_disk_full, retry_while_full};
+use crate::disk_space::{is_disk_full, retry_while_full, NO_SPACE};
 use crate::engine::key_layout;
 use crate::error::StorageError;
 
@@ -133,12 +132,12 @@ impl BudgetedDb {
     /// Merges one run of small files, if there is any. RocksDB merges only files that overlap, so rare large values would add a file
     /// with each compaction of level 0, for ever. What fails is tried again by the next call.
     pub(super) fn merge_small_files(&self) -> Result<(), StorageError> {
-        let small_bytes = settings::compaction_bytes(&self.disk) as usize / MERGED_FILES;
+        let small_bytes = self.disk.plan().compaction_bytes as usize / MERGED_FILES;
         let mut files = self.db.live_files()?;
         files.retain(|file| file.level > 0);
         files.sort_unstable_by(|a, b| a.start_key.cmp(&b.start_key));
         let run = files.windows(MERGED_FILES).find(|run| run.iter().all(|file| file.size < small_bytes));
-        if let Some([first, .., last]) = run.filter(|_| !self.disk.refuses_values()) {
+        if let Some([first, .., last]) = run.filter(|_| self.disk.plan().is_open()) {
             let mut options = CompactOptions::default();
             options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
             self.flush()?;
@@ -160,7 +159,8 @@ impl BudgetedDb {
             return Ok(());
         }
         match self.write_nothing() {
-            Err(error) if !is_disk_full(&error) => Err(error.into()),
+            // RocksDB does not recover from an exceeded quota. The node exits instead, and its next start waits.
+            Err(error) if !error.to_string().contains(NO_SPACE) => Err(error.into()),
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -186,7 +186,7 @@ impl BudgetedDb {
             }
         }
         // Level 0 is compacted as a whole. A restore or a node with a larger disk may have written larger files than this one does.
-        let compaction_bytes = level_0_bytes + settings::compaction_bytes(&self.disk).max(2 * largest_bytes);
+        let compaction_bytes = level_0_bytes + self.disk.plan().compaction_bytes.max(2 * largest_bytes);
         let memtable_bytes = self.property(properties::CUR_SIZE_ALL_MEM_TABLES)?;
         Ok(StoreSpace {
             bytes: memtable_bytes + file_bytes,
@@ -219,6 +219,7 @@ mod tests {
     use rocksdb::CompactionDecision;
     use tempfile::TempDir;
 
+    use super::super::settings;
     use super::*;
     use crate::options::StoreOptions;
 

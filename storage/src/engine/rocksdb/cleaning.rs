@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rocksdb::{WriteBatch, DB};
-use vaultdb_kv::disk_budget::SHARE_BYTES_MIN;
+use vaultdb_kv::disk::SHARE_BYTES_MIN;
 use vaultdb_kv::{KeyBounds, Revision};
 
 use super::budgeted::BudgetedDb;
@@ -17,8 +17,6 @@ use crate::state::record::Position;
 const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 /// Freeing the space of values rewrites those between them. It waits until they are at most this many times as large.
 const REWRITE_FACTOR_MAX: u64 = 3;
-/// Whatever that costs, removed data takes at most this part of the room on the disk.
-const ROOM_DIVISOR: u64 = 2;
 
 /// What was removed but may still take disk space. The size of removed values is in the database.
 pub(crate) struct Garbage {
@@ -55,7 +53,8 @@ impl Garbage {
         live_bytes: u64,
     ) -> Result<bool, StorageError> {
         let Garbage { has_staging, event_bytes, record_bytes } = self;
-        let garbage_bytes_max = db.disk.share_of_room(ROOM_DIVISOR);
+        // Beyond this size, removed data is freed whatever the rewriting costs.
+        let garbage_bytes_max = db.disk.plan().garbage_bytes;
         let mut is_complete = true;
         let mut compact = |first: &[u8], end: Option<&[u8]>| -> Result<bool, StorageError> {
             let is_done = db.compact(Some(first), end)?;

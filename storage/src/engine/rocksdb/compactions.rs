@@ -15,7 +15,7 @@ use rocksdb::{properties, BottommostLevelCompaction, CompactOptions, Options, Ss
 use vaultdb_kv::DiskBudget;
 
 use super::budgeted::BudgetedDb;
-use crate::disk_space::{is_disk_full, DiskSpace};
+use crate::disk_space::{is_disk_full, measure_volume};
 use crate::durable_fs;
 use crate::engine::key_layout;
 use crate::error::StorageError;
@@ -25,10 +25,11 @@ const TINY_TABLE: &str = "tiny-table";
 /// A cautious database asks for this many times the input of a compaction.
 const CAUTION_FACTOR: u64 = 2;
 
-/// Returns whether the next compaction may fail or be refused. A node that accepts values is never short of space.
+/// Returns whether the next compaction may fail or be refused. An open node is never short of space.
 pub(super) fn is_space_short(disk: &DiskBudget) -> bool {
     let needed_bytes = CAUTION_FACTOR * disk.store().headroom_bytes;
-    disk.usage().is_some_and(|usage| usage.read_only && usage.free_bytes < needed_bytes)
+    let plan = disk.plan();
+    !plan.is_open() && plan.free_bytes < needed_bytes
 }
 
 /// Turns automatic compactions off after a start or a failure, for as long as space is short.
@@ -44,7 +45,7 @@ impl AutomaticCompactions {
     ///
     /// RocksDB would compact at once, but the little space of a start must first take the entries that are applied again.
     pub(super) fn configure(options: &mut Options, dir: &Path) -> Self {
-        let are_off = match (DiskSpace::of(dir), durable_fs::file_bytes(dir)) {
+        let are_off = match (measure_volume(dir), durable_fs::file_bytes(dir)) {
             // The size of the next compaction is not known yet, but it is at most that of the database.
             (Ok(space), Ok(database_bytes)) => space.free_bytes < database_bytes,
             // The directory is new, or RocksDB will report what is wrong with it.
@@ -115,7 +116,7 @@ mod tests {
 
     use std::time::Duration;
 
-    use vaultdb_kv::{DiskThresholds, DiskUsage, StoreSpace};
+    use vaultdb_kv::disk::{DiskSettings, StoreSpace, Volume};
 
     use super::super::database::RocksEngine;
     use super::super::settings;
@@ -131,10 +132,10 @@ mod tests {
 
     #[test]
     fn compactions_wait_until_they_fit_or_values_are_accepted() {
-        for (free_bytes, read_only, files_left) in [(99, true, FLUSHES), (100, true, 0), (99, false, 0)] {
+        for (free_bytes, free_bytes_min, files_left) in [(99, 60, FLUSHES), (100, 60, 0), (99, 40, 0)] {
             let dir = tempfile::tempdir().unwrap();
             // A sparse file makes the database look as large as its disk.
-            let disk_bytes = DiskSpace::of(dir.path()).unwrap().total_bytes;
+            let disk_bytes = measure_volume(dir.path()).unwrap().total_bytes;
             fs::File::create(dir.path().join("sparse")).unwrap().set_len(disk_bytes + 1).unwrap();
             let engine =
                 RocksEngine::create(&settings::options(&StoreOptions::default()), dir.path()).unwrap();
@@ -144,11 +145,12 @@ mod tests {
             }
             assert_eq!(level_0_files(&engine), FLUSHES);
 
-            let usage = DiskUsage { free_bytes, total_bytes: 1_000, read_only };
-            engine.db.disk.record(usage, DiskThresholds { read_only: 0, resume: 0 });
+            let settings = DiskSettings { free_bytes_min, ballast_bytes: 0, quota_bytes: None };
+            let volume = Volume { total_bytes: 10_000, free_bytes, ..Volume::default() };
             engine.db.disk.set_store(StoreSpace { headroom_bytes: 50, ..StoreSpace::default() });
+            let plan = engine.db.disk.measure(&settings, volume);
             engine.automatic_compactions.adjust(&engine.db);
-            assert_eq!(level_0_files(&engine), files_left, "{usage:?}");
+            assert_eq!(level_0_files(&engine), files_left, "{plan:?}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! How RocksDB is configured.
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
-use vaultdb_kv::DiskBudget;
+use vaultdb_kv::DiskPlan;
 
 use crate::options::StoreOptions;
 
@@ -17,11 +17,6 @@ const OPEN_FILES_MAX: i32 = 512;
 const MEMTABLES_MAX: i32 = 3;
 /// One flush and one compaction at a time, since five nodes may share a host. A second compaction runs while writes would stall.
 const BACKGROUND_JOBS: i32 = 3;
-/// Freeing the space of old values takes many compactions of this size. Those of new writes run between them.
-const COMPACTION_BYTES_MAX: u64 = 256 << 20;
-/// A compaction needs space for its result before it frees any, so it is at most this part of the disk.
-const DISK_PER_COMPACTION: u64 = 80;
-const COMPACTION_BYTES_MIN: u64 = 1 << 20;
 /// The ratio of RocksDB's defaults. It also limits the memtables, each of which becomes a file.
 const FILES_PER_COMPACTION: u64 = 4;
 /// A compaction rewrites each file that level 0 overlaps. Older values stay out of it only if they share no file with records, so
@@ -44,23 +39,18 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 /// While everything is read once, only indexes are worth caching.
 const SCRUB_CACHE_BYTES: usize = 4 << 20;
 
-pub(crate) fn compaction_bytes(disk: &DiskBudget) -> u64 {
-    let fitting = disk.usage().map_or(u64::MAX, |usage| usage.total_bytes / DISK_PER_COMPACTION);
-    fitting.clamp(COMPACTION_BYTES_MIN, COMPACTION_BYTES_MAX)
-}
-
 /// For all databases of a node: copies share the block cache.
 pub(crate) fn options(store: &StoreOptions) -> Options {
-    let compaction_bytes = compaction_bytes(&store.disk);
+    let compaction_bytes = store.disk.plan().compaction_bytes;
     let file_bytes = compaction_bytes / FILES_PER_COMPACTION;
     // The crate has no functions for these options.
     let by_name = [FILES_OF_ONE_KIND, UNCACHE_DELETED_FILES, FLUSH_AFTER_RANGE_DELETIONS].join(";");
     let mut options = Options::default().get_options_from_string(by_name).expect("RocksDB has them");
     options.set_block_based_table_factory(&table(store.block_cache_bytes));
     options.set_compression_per_level(&COMPRESSION_PER_LEVEL);
-    options.set_write_buffer_size(match compaction_bytes {
-        COMPACTION_BYTES_MAX => store.write_buffer_bytes,
-        _ => store.write_buffer_bytes.min(file_bytes as usize),
+    options.set_write_buffer_size(match compaction_bytes == DiskPlan::UNLIMITED.compaction_bytes {
+        true => store.write_buffer_bytes,
+        false => store.write_buffer_bytes.min(file_bytes as usize),
     });
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_memtable_whole_key_filtering(true);

@@ -57,6 +57,7 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::GetReport(String::new()),
         Request::CheckCertificates,
         Request::ExchangeStatus(fields([0_u8; 4])),
+        Request::GetSpace { measure_after: None },
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
     let is_known =

@@ -50,6 +50,7 @@ const nodeCards = (() => {
       last && [status ? 'Applied' : 'Last applied', count(last.raft.applied)],
       last && [status ? 'Store size' : 'Last store size', format.size(last.store.disk_bytes)],
       resources?.disk_total_bytes && ['Free disk', share(resources.disk_free_bytes, resources.disk_total_bytes)],
+      status?.disk && status.disk.state !== 'open' && ['Disk', status.disk.state],
       resources?.resident_bytes && ['Memory', share(resources.resident_bytes, status.memory.budget_bytes)],
       status && ['Uptime', span(status.node.uptime_ms)],
     ].filter(Boolean);

@@ -14,6 +14,16 @@ pub struct Shortage {
     pub needed_bytes: u64,
 }
 
+impl Shortage {
+    /// Leaves the numbers out if they do not explain the shortage, as with a lack of inodes or a quota.
+    pub fn new(node: String, free_bytes: u64, needed_bytes: u64) -> Self {
+        match free_bytes < needed_bytes {
+            true => Self { node, free_bytes, needed_bytes },
+            false => Self { node, free_bytes: 0, needed_bytes: 0 },
+        }
+    }
+}
+
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, free_bytes, needed_bytes } = self;

@@ -1,0 +1,209 @@
+//! The leader's account of disk space: what each voter has reported, and what was admitted since then.
+//!
+//! Invariant: an admitted write counts against a voter until that voter has measured its disk after applying the write.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use vaultdb_kv::disk::majority::{Obstacle, SpaceReport, Voter, Voters};
+use vaultdb_kv::{DiskPlan, DiskState, NodeId, Revision, Shortage};
+
+use crate::context::Context;
+
+/// A delete counts for this long. Its cleanup and its compactions write only seconds later, so no measurement shows its whole cost.
+const DELETES_COUNTED_FOR: Duration = Duration::from_secs(10);
+
+/// The most disk space that one command takes before any is freed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Cost {
+    pub value_bytes: u64,
+    /// The cost of deleting keys by name.
+    pub key_delete_bytes: u64,
+    /// The cost of deleting ranges. This is 0 if all keys of the store could be deleted at once.
+    pub range_delete_bytes: u64,
+}
+
+pub struct SpaceLedger {
+    context: Arc<Context>,
+    account: Mutex<Account>,
+    /// This is notified when a write needs newer reports.
+    pub(super) outdated: Notify,
+}
+
+/// The totals of costs count from the start of the process.
+#[derive(Default)]
+struct Account {
+    admitted_bytes: u64,
+    /// The part of `admitted_bytes` whose proposals have ended. Those writes are in the log, or never will be.
+    settled_bytes: u64,
+    /// The part that was settled before this term.
+    inherited_bytes: u64,
+    /// The part that each voter's measurement includes.
+    measured_bytes: BTreeMap<NodeId, u64>,
+    /// The other voters that have responded to the last question.
+    reports: BTreeMap<NodeId, SpaceReport>,
+    /// The cost of the recent deletes, and when the first of them was admitted.
+    deleting: Option<(u64, Instant)>,
+    /// The first revision that may have a delete which was admitted while values are refused.
+    deleted_from: Option<Revision>,
+}
+
+/// The space of the admitted commands of one batch.
+pub struct Reservation<'a> {
+    ledger: &'a SpaceLedger,
+    bytes: u64,
+    /// The positions of the other commands, in ascending order.
+    pub refusals: Vec<(usize, Shortage)>,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.ledger.account.lock().settled_bytes += self.bytes;
+    }
+}
+
+/// What the voters' space means for the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HistorySpace {
+    pub bytes_max: u64,
+    /// While values are refused, clients have deleted keys from this revision on.
+    pub deleted_from: Option<Revision>,
+}
+
+impl SpaceLedger {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, account: Mutex::default(), outdated: Notify::new() }
+    }
+
+    /// Decides on each command of a batch. Returns `None` and reserves nothing if the batch must wait.
+    pub fn reserve(&self, costs: &[Cost], now: Instant) -> Option<Reservation<'_>> {
+        let own = self.context.disk_budget.plan();
+        let mut account = self.account.lock();
+        let reported = self.reported(&account, own);
+        let voters = self.voters(&reported);
+        let are_values_refused = voters.refuse_values(1).is_some();
+        let recent = account.deleting.filter(|(_, since)| now < *since + DELETES_COUNTED_FOR);
+        let (recent_delete_bytes, deleting_since) = recent.unwrap_or((0, now));
+
+        let mut refusals = Vec::new();
+        let mut value_bytes = 0;
+        let mut delete_bytes = 0;
+        let mut total_bytes = 0;
+        for (position, cost) in costs.iter().enumerate() {
+            // While values are admitted, the reserve covers the deletes of single keys.
+            let deleted =
+                cost.range_delete_bytes + if are_values_refused { cost.key_delete_bytes } else { 0 };
+            let mut obstacle = None;
+            if cost.value_bytes > 0 {
+                obstacle = voters.refuse_values(value_bytes + cost.value_bytes);
+            }
+            if deleted > 0 && obstacle.is_none() {
+                obstacle = voters.refuse_deletes(recent_delete_bytes + delete_bytes + deleted);
+            }
+            if let Some(obstacle) = obstacle {
+                refusals.push((position, self.shortage(&account, &reported, obstacle)));
+                continue;
+            }
+            value_bytes += cost.value_bytes;
+            delete_bytes += deleted;
+            total_bytes += cost.value_bytes + cost.key_delete_bytes + cost.range_delete_bytes;
+        }
+
+        // The majority has space, so one of its nodes is about to take over.
+        if total_bytes > 0 && own.state == DiskState::Paused {
+            return None;
+        }
+        let must_wait = value_bytes > 0 && !voters.fit_beside_those_in_flight(value_bytes);
+        // Equal disks fill together, so the others may have become tight since they reported.
+        if must_wait || (value_bytes > 0 && !own.is_open()) {
+            self.outdated.notify_one();
+        }
+        if must_wait {
+            return None;
+        }
+
+        account.admitted_bytes += total_bytes;
+        if delete_bytes > 0 {
+            account.deleting = Some((recent_delete_bytes + delete_bytes, deleting_since));
+        }
+        if !are_values_refused {
+            account.deleted_from = None;
+        } else if delete_bytes > 0 {
+            account.deleted_from.get_or_insert_with(|| self.context.store.revision() + 1);
+        }
+        Some(Reservation { ledger: self, bytes: total_bytes, refusals })
+    }
+
+    /// Returns whether deletes of this cost would be admitted if there were no others.
+    pub fn fit_deletes(&self, cost_bytes: u64) -> bool {
+        let reported = self.reported(&self.account.lock(), self.context.disk_budget.plan());
+        self.voters(&reported).refuse_deletes(cost_bytes).is_none()
+    }
+
+    pub fn history_space(&self) -> HistorySpace {
+        let account = self.account.lock();
+        let reported = self.reported(&account, self.context.disk_budget.plan());
+        let voters = self.voters(&reported);
+        let are_values_refused = voters.refuse_values(1).is_some();
+        HistorySpace {
+            bytes_max: voters.history_bytes(),
+            deleted_from: account.deleted_from.filter(|_| are_values_refused),
+        }
+    }
+
+    /// Forgets what an earlier term has learned.
+    pub(super) fn reset(&self) {
+        let mut account = self.account.lock();
+        let Account { admitted_bytes, settled_bytes, .. } = *account;
+        *account =
+            Account { admitted_bytes, settled_bytes, inherited_bytes: settled_bytes, ..Account::default() };
+    }
+
+    /// Returns the total cost of the writes that are in the log by now, unless this voter's measurement already includes all of them.
+    pub(super) fn unmeasured_total(&self, voter: NodeId) -> Option<u64> {
+        let account = self.account.lock();
+        (account.measured_by(voter) < account.settled_bytes).then_some(account.settled_bytes)
+    }
+
+    /// Notes that a voter has measured its disk after it had applied the writes of this total cost.
+    pub(super) fn note_measured(&self, voter: NodeId, total_bytes: u64) {
+        self.account.lock().measured_bytes.insert(voter, total_bytes);
+    }
+
+    pub(super) fn note_report(&self, voter: NodeId, report: SpaceReport) {
+        self.account.lock().reports.insert(voter, report);
+    }
+
+    pub(super) fn retain_reports(&self, keeps: impl Fn(NodeId) -> bool) {
+        self.account.lock().reports.retain(|voter, _| keeps(*voter));
+    }
+
+    /// The leader comes first, and the others follow in the order of [`Account::reports`].
+    fn reported(&self, account: &Account, own: DiskPlan) -> Vec<Voter> {
+        let others = account.reports.iter().map(|(id, report)| (*id, *report));
+        let voter = |(id, report)| Voter {
+            report,
+            in_flight_bytes: account.admitted_bytes - account.measured_by(id),
+        };
+        std::iter::once((self.context.me.id, own.into())).chain(others).map(voter).collect()
+    }
+
+    fn voters<'a>(&self, reported: &'a [Voter]) -> Voters<'a> {
+        Voters { reported, count: self.context.membership().voter_ids().count() }
+    }
+
+    fn shortage(&self, account: &Account, reported: &[Voter], obstacle: Obstacle) -> Shortage {
+        let other = obstacle.voter.checked_sub(1).and_then(|position| account.reports.keys().nth(position));
+        let name = other.map_or_else(|| self.context.me.name.clone(), |id| self.context.peers.name(*id));
+        Shortage::new(name, reported[obstacle.voter].report.free_bytes, obstacle.needed_bytes)
+    }
+}
+
+impl Account {
+    fn measured_by(&self, voter: NodeId) -> u64 {
+        self.measured_bytes.get(&voter).copied().unwrap_or(self.inherited_bytes)
+    }
+}

@@ -1,0 +1,113 @@
+//! The leader asks its voters for their disk space, once a second and whenever a write waits for newer figures.
+//!
+//! The responses also carry the health of the voters, by which the leader orders its successors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use vaultdb_kv::disk::majority::SpaceReport;
+use vaultdb_kv::{version, NodeId};
+use vaultdb_storage::log::LogStore;
+
+use super::space_ledger::SpaceLedger;
+use crate::context::Context;
+use crate::log_entry::LogPayload;
+use crate::peer_status::exchange::health_of;
+use crate::transport::message::{Request, Response, SpaceStatus};
+
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+/// A node measures its disk no more often than this.
+const MEASUREMENT_POLL: Duration = Duration::from_millis(5);
+/// A voter that has not applied the entries and measured its disk by then responds with the plan that it has.
+const MEASURE_MAX: Duration = Duration::from_millis(300);
+const RESPONSE_MS_MAX: u64 = 1_000;
+
+/// Runs for as long as consensus does.
+pub async fn gather_reports(
+    context: Arc<Context>,
+    log: Arc<dyn LogStore<LogPayload>>,
+    ledger: Arc<SpaceLedger>,
+) {
+    let mut leadership = context.leadership.subscribe();
+    loop {
+        let is_leader = leadership.borrow_and_update().is_local;
+        ledger.reset();
+        tokio::select! {
+            biased;
+            _ = leadership.changed() => {}
+            () = ask_regularly(&context, &*log, &ledger), if is_leader => {}
+        }
+    }
+}
+
+async fn ask_regularly(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLedger) {
+    loop {
+        let mut voters = context.other_voters();
+        voters.retain(|id| context.peers.is_reachable(*id));
+        ledger.retain_reports(|id| voters.contains(&id));
+        voters.push(context.me.id);
+        join_all(voters.into_iter().map(|id| ask(context, log, ledger, id))).await;
+        tokio::select! {
+            biased;
+            () = context.tick(ASK_INTERVAL) => {}
+            () = ledger.outdated.notified() => sleep(MEASUREMENT_POLL).await,
+        }
+    }
+}
+
+async fn ask(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLedger, voter: NodeId) {
+    // The total is read first, so that the log has all of its writes.
+    let total_bytes = ledger.unmeasured_total(voter);
+    let measure_after = total_bytes.map(|_| log.bounds().last.map_or(0, |last| last.index));
+
+    let status = if voter == context.me.id {
+        Some(own_status(context, measure_after).await)
+    } else {
+        ask_peer(context, voter, measure_after).await
+    };
+    let Some(status) = status else { return ledger.retain_reports(|id| id != voter) };
+    if voter != context.me.id {
+        context.peers.record_health(voter, status.health);
+        ledger.note_report(voter, status.report);
+    }
+    if let Some(total_bytes) = total_bytes.filter(|_| status.has_measured) {
+        ledger.note_measured(voter, total_bytes);
+    }
+}
+
+async fn ask_peer(context: &Context, voter: NodeId, measure_after: Option<u64>) -> Option<SpaceStatus> {
+    if context.store.cluster_version() >= version::SPACE_REPORTS {
+        return match context.call_peer(voter, Request::GetSpace { measure_after }, RESPONSE_MS_MAX).await? {
+            Response::Space(status) => Some(*status),
+            _ => None,
+        };
+    }
+    // An earlier release only says whether it takes values. Otherwise its disk is assumed to be like the leader's.
+    let (_, health) = health_of(context, vec![voter]).await.pop()?;
+    let mut report = SpaceReport::from(context.disk_budget.plan());
+    if health.alarms.is_full {
+        report = SpaceReport { free_bytes: 0, open_at_bytes: 0, value_bytes: 0, ..report };
+    }
+    Some(SpaceStatus { health, report, has_measured: true })
+}
+
+/// Responds to [`Request::GetSpace`].
+pub async fn own_status(context: &Context, measure_after: Option<u64>) -> SpaceStatus {
+    let has_measured = match measure_after {
+        Some(index) => timeout(MEASURE_MAX, measure_after_applying(context, index)).await.is_ok(),
+        None => false,
+    };
+    SpaceStatus { health: context.health(), report: context.disk_budget.plan().into(), has_measured }
+}
+
+async fn measure_after_applying(context: &Context, index: u64) {
+    // An error means that consensus has stopped.
+    drop(context.applied.clone().wait_for(|applied| *applied >= index).await);
+    let disk = &context.disk_budget;
+    let generation = disk.generation();
+    while disk.generation() == generation && disk.wake_watcher() {
+        sleep(MEASUREMENT_POLL).await;
+    }
+}

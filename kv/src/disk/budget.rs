@@ -1,0 +1,295 @@
+//! Collects the measurements of one node's disk, and hands the latest [`DiskPlan`] to all parts of the node.
+//!
+//! One thread measures the volume regularly. Whoever suspects that the plan is outdated wakes that thread.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+
+use super::plan::{plan, write_cost, DiskPlan, DiskSettings, DiskState, Measurements, StoreSpace, Volume};
+use super::shortage::Shortage;
+use crate::faults::Faults;
+use crate::Revision;
+
+/// The history outlasts a shortage of this length, unless the node's own writes have caused it.
+const ROOM_REMEMBERED_FOR: Duration = Duration::from_secs(60);
+/// The disk is measured at once each time that the need of the leases passes a multiple of this.
+const LEASE_STEP_BYTES: u64 = 1 << 20;
+/// A leader repeats its offer of a snapshot within this time, for as long as the snapshot is needed.
+const SNAPSHOT_OFFER_INTERVAL_MAX: Duration = Duration::from_secs(20);
+
+/// The disk of one node. It is unlimited until the first measurement.
+#[derive(Debug, Default)]
+pub struct DiskBudget {
+    node: String,
+    faults: Arc<Faults>,
+    state: Mutex<State>,
+    /// This is apart from the rest, because each write that changes a lease sets it.
+    lease_bytes: AtomicU64,
+    /// The thread that measures.
+    watcher: OnceLock<Thread>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    plan: Option<DiskPlan>,
+    /// The number of plans so far.
+    generation: u64,
+    store: StoreSpace,
+    waiting_writes: u64,
+    /// What the last snapshot from the leader lacked, and when.
+    snapshot_missing: Option<(u64, Instant)>,
+    /// The cost of all entries that this process has logged.
+    logged_bytes: u64,
+    /// The part of `logged_bytes` that came after the last measurement.
+    unmeasured_bytes: u64,
+    recent_room: RecentRoom,
+    discarded_history: Option<Revision>,
+}
+
+/// The node is paused for as long as a write that has found the disk full holds this.
+#[derive(Debug)]
+pub struct SpaceWait<'a>(&'a DiskBudget);
+
+impl Drop for SpaceWait<'_> {
+    fn drop(&mut self) {
+        self.0.state().waiting_writes -= 1;
+        self.0.wake_watcher();
+    }
+}
+
+impl DiskBudget {
+    pub fn new(node: impl Into<String>, faults: Arc<Faults>) -> Self {
+        Self { node: node.into(), faults, ..Self::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a new plan from a measurement of the volume, and returns it. The caller resizes the ballast.
+    pub fn measure(&self, settings: &DiskSettings, mut volume: Volume) -> DiskPlan {
+        if self.faults.disk_is_full() && settings.free_bytes_min > 0 {
+            volume.free_bytes = 0;
+        }
+        let now = Instant::now();
+        let snapshot_missing_bytes = self.snapshot_missing();
+        let state = &mut *self.state();
+        let mut measured = Measurements {
+            volume,
+            store: state.store,
+            lease_bytes: self.lease_bytes.load(Ordering::Relaxed),
+            has_waiting_write: state.waiting_writes > 0,
+            snapshot_missing_bytes,
+            recent_room_bytes: state.recent_room.most(now, state.logged_bytes),
+            state: state.plan.map_or(DiskState::Open, |plan| plan.state),
+        };
+        // A node that starts on a full disk cannot know since when it is full. So its minute begins now.
+        if state.plan.is_none() && !plan(settings, &measured).is_open() {
+            measured.recent_room_bytes = volume.total_bytes;
+            state.recent_room.note(now, volume.total_bytes, state.logged_bytes);
+        }
+
+        let plan = plan(settings, &measured);
+        state.recent_room.note(now, plan.room_bytes, state.logged_bytes);
+        state.plan = Some(plan);
+        state.generation += 1;
+        state.unmeasured_bytes = 0;
+        plan
+    }
+
+    pub fn plan(&self) -> DiskPlan {
+        self.measured().unwrap_or(DiskPlan::UNLIMITED)
+    }
+
+    /// Returns the plan, unless the node has no disk or has not measured it yet.
+    pub fn measured(&self) -> Option<DiskPlan> {
+        self.state().plan
+    }
+
+    /// Returns a number that rises with each measurement.
+    pub fn generation(&self) -> u64 {
+        self.state().generation
+    }
+
+    /// Sets the thread to unpark for a new measurement.
+    pub fn set_watcher(&self, watcher: Thread) {
+        // A node has only one.
+        let _ = self.watcher.set(watcher);
+    }
+
+    /// Has the disk measured again at once. Returns `false` if nobody measures it.
+    pub fn wake_watcher(&self) -> bool {
+        let Some(watcher) = self.watcher.get() else { return false };
+        watcher.unpark();
+        true
+    }
+
+    /// Returns why this node takes no write from its clients.
+    pub fn pause(&self) -> Option<Shortage> {
+        let plan = self.measured().filter(|plan| plan.state == DiskState::Paused)?;
+        Some(Shortage::new(self.node.clone(), plan.free_bytes, plan.open_at_bytes))
+    }
+
+    /// Returns whether a follower may store more entries, whatever they contain. `unapplied_bytes` of its log are still to be applied.
+    pub fn takes_entries(&self, unapplied_bytes: u64) -> bool {
+        let state = self.state();
+        let Some(plan) = &state.plan else { return true };
+        // A measurement sees only the log's copy of an entry that is not applied yet.
+        let unwritten_bytes = write_cost(unapplied_bytes) - unapplied_bytes;
+        state.unmeasured_bytes + unwritten_bytes < plan.entry_bytes
+    }
+
+    /// Counts entries that are added to the log, so that a burst cannot fill the disk between two measurements.
+    pub fn note_logged(&self, entry_bytes: u64) {
+        let mut state = self.state();
+        state.logged_bytes += write_cost(entry_bytes);
+        state.unmeasured_bytes += write_cost(entry_bytes);
+        if state.plan.as_ref().is_some_and(|plan| state.unmeasured_bytes > plan.entry_bytes / 2) {
+            self.wake_watcher();
+        }
+    }
+
+    pub fn begin_wait(&self) -> SpaceWait<'_> {
+        self.state().waiting_writes += 1;
+        self.wake_watcher();
+        SpaceWait(self)
+    }
+
+    pub fn store(&self) -> StoreSpace {
+        self.state().store
+    }
+
+    pub fn set_store(&self, space: StoreSpace) {
+        self.state().store = space;
+    }
+
+    pub fn set_lease_bytes(&self, bytes: u64) {
+        let before = self.lease_bytes.swap(bytes, Ordering::Relaxed);
+        if bytes / LEASE_STEP_BYTES > before / LEASE_STEP_BYTES {
+            self.wake_watcher();
+        }
+    }
+
+    /// Returns what the node has lacked for the snapshot that the leader offers, or 0.
+    pub fn snapshot_missing(&self) -> u64 {
+        let missing = self.state().snapshot_missing;
+        missing.filter(|(_, at)| at.elapsed() < SNAPSHOT_OFFER_INTERVAL_MAX).map_or(0, |(bytes, _)| bytes)
+    }
+
+    pub fn set_snapshot_missing(&self, bytes: u64) {
+        self.state().snapshot_missing = Some((bytes, Instant::now()));
+        self.wake_watcher();
+    }
+
+    /// Notes that this node, as the leader, has discarded the history before a revision for lack of space.
+    pub fn note_discarded_history(&self, revision: Revision) {
+        self.state().discarded_history = Some(revision);
+    }
+
+    /// Returns the last revision of [`Self::note_discarded_history`] once.
+    pub fn take_discarded_history(&self) -> Option<Revision> {
+        self.state().discarded_history.take()
+    }
+}
+
+/// The most room of the last minute, less what was logged since then. So only a loss that the node has not caused is bridged.
+#[derive(Debug, Default)]
+struct RecentRoom {
+    /// Each level is a room plus all that was logged before it. The levels fall, so there is at most one for each measurement of a minute.
+    levels: VecDeque<(Instant, u64)>,
+}
+
+impl RecentRoom {
+    fn note(&mut self, now: Instant, room_bytes: u64, logged_bytes: u64) {
+        let level = room_bytes.saturating_add(logged_bytes);
+        while self.levels.back().is_some_and(|(_, earlier)| *earlier <= level) {
+            self.levels.pop_back();
+        }
+        self.levels.push_back((now, level));
+    }
+
+    fn most(&mut self, now: Instant, logged_bytes: u64) -> u64 {
+        while self.levels.front().is_some_and(|(at, _)| now >= *at + ROOM_REMEMBERED_FOR) {
+            self.levels.pop_front();
+        }
+        self.levels.front().map_or(0, |(_, level)| level.saturating_sub(logged_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::SHARE_BYTES_MIN;
+    use crate::faults::FaultKind;
+
+    const MIB: u64 = 1 << 20;
+    /// The floor is 25 MiB.
+    const SETTINGS: DiskSettings =
+        DiskSettings { free_bytes_min: 100 * MIB, ballast_bytes: 0, quota_bytes: None };
+
+    fn measure(budget: &DiskBudget, free_mib: u64) -> DiskPlan {
+        let volume = Volume { total_bytes: 2_000 * MIB, free_bytes: free_mib * MIB, ..Volume::default() };
+        budget.measure(&SETTINGS, volume)
+    }
+
+    #[test]
+    fn a_follower_stops_before_a_burst_or_a_backlog_reaches_the_floor() {
+        let budget = DiskBudget::default();
+        assert!(budget.takes_entries(1 << 40), "the disk is not measured yet");
+        measure(&budget, 55);
+        assert!(budget.takes_entries(14 * MIB) && !budget.takes_entries(15 * MIB));
+        budget.note_logged(9 * MIB);
+        assert!(budget.takes_entries(0));
+        budget.note_logged(MIB);
+        assert!(!budget.takes_entries(0));
+        measure(&budget, 45);
+        assert!(budget.takes_entries(0));
+        measure(&budget, 24);
+        assert!(!budget.takes_entries(0));
+    }
+
+    #[test]
+    fn a_waiting_write_or_an_injected_fault_pauses_the_node_for_as_long_as_it_lasts() {
+        let faults = Arc::new(Faults::default());
+        let budget = DiskBudget::new("node0", faults.clone());
+        let pause = || {
+            measure(&budget, 1_000);
+            budget.pause().map(|shortage| shortage.to_string())
+        };
+        let wait = budget.begin_wait();
+        assert_eq!(pause().as_deref(), Some("the disk of node0 is nearly full"));
+        drop(wait);
+        assert_eq!(pause(), None);
+
+        let fault = faults.inject(FaultKind::DiskFull, Duration::from_secs(60));
+        let expected = "the disk of node0 is nearly full: 0 bytes are free, 131072000 are needed for writes";
+        assert_eq!(pause().as_deref(), Some(expected));
+        faults.clear(fault);
+        assert_eq!(pause(), None);
+    }
+
+    #[test]
+    fn lost_room_is_remembered_for_a_minute_unless_own_writes_took_it() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut recent = RecentRoom::default();
+        recent.note(at(0), 900, 0);
+        recent.note(at(58), 899, 0);
+        recent.note(at(59), 0, 0);
+        assert_eq!(recent.most(at(59), 0), 900);
+        assert_eq!(recent.most(at(117), 0), 899);
+        assert_eq!(recent.most(at(117), 800), 99);
+        assert_eq!(recent.most(at(118), 0), 0);
+    }
+
+    #[test]
+    fn a_restart_during_a_shortage_keeps_the_history() {
+        let budget = DiskBudget::default();
+        assert_eq!([0, 0].map(|free_mib| measure(&budget, free_mib).history_bytes), [1_000 * MIB; 2]);
+        budget.note_logged(700 * MIB);
+        assert_eq!(measure(&budget, 0).history_bytes, SHARE_BYTES_MIN);
+    }
+}
