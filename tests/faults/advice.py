@@ -24,6 +24,13 @@ def says_it_is_not_listed(node: Node, exit_code: int) -> bool:
     return exit_code == DISMISSED and "run `etcdctl member add` first" in node.output()
 
 
+def says_only_another_cluster_refuses_it(node: Node, exit_code: int, cluster_id: str | None) -> bool:
+    """Only a cluster with a leader refuses a node. The last words of the node name each cluster that it has met."""
+    last_words = node.output().rpartition("cannot join through")[2]
+    led = re.findall(r'cluster "([^"]+)", which has a leader', last_words)
+    return says_it_is_not_listed(node, exit_code) and bool(led) and cluster_id not in led
+
+
 def says_it_knows_no_cluster(node: Node, exit_code: int) -> bool:
     return exit_code == DAMAGED and "this node's cluster is unknown" in node.output()
 

@@ -37,6 +37,8 @@ class Harm:
     removed_as_dead: set[str] = field(default_factory=set)
     # These nodes have exited and said that they were removed.
     dismissed: set[str] = field(default_factory=set)
+    # These nodes have exited because their peer has bootstrapped a second cluster, which does not list them.
+    turned_away: set[str] = field(default_factory=set)
     # These nodes have a damaged file, and may not have found it yet.
     unverified: dict[str, Scrubs] = field(default_factory=dict)
     # These keys were on a node when it stopped, and its state is intact.
@@ -126,6 +128,9 @@ class Cluster:
         if node in self.copies:
             if advice.says_it_is_a_copy(node, code):
                 self.refused_copies.add(name)
+        elif name in harm.damaged and advice.says_only_another_cluster_refuses_it(node, code, self.id):
+            # This says nothing about its place in the real cluster, whose quorum may still depend on it.
+            harm.turned_away.add(name)
         # A node without data cannot know that it was removed as dead. It only finds that the cluster does not list it.
         elif advice.says_it_was_removed(node, code) or (self.removes_dead_members and advice.says_it_is_not_listed(node, code)):
             self.accept_removal(name)

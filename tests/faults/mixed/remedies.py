@@ -97,7 +97,8 @@ class Remedies:
         if not any(node.name in self.harm.removed_as_dead and node.has_quorum() for node in nodes):
             return
         # A node may still be joining that cluster. It would be left behind without a quorum.
-        if any(node.name not in cluster.views and node.name not in self.harm.dismissed for node in cluster.members()):
+        settled = cluster.views.keys() | self.harm.dismissed | self.harm.turned_away
+        if any(node.name not in settled for node in cluster.members()):
             return
         self.followed.add("saved a cluster of a removed node")
         with self.clients.paused():
