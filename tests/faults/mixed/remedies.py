@@ -155,8 +155,10 @@ class Remedies:
         for node in cluster.members():
             if node.name not in harm.damaged:
                 kept.update(cluster.wait(f"{node.name} serves stale reads", lambda node=node: node.items(cluster.id, is_stale=True)))
-        for node in cluster.nodes.values():
-            cluster.stop(node, is_clean=True)
+        with self.clients.paused():
+            kept |= self.save_other_clusters()
+            for node in cluster.nodes.values():
+                cluster.stop(node, is_clean=True)
         self.clients.excuse_all_but(kept)
 
         survivor = self.choose_survivor()
@@ -175,6 +177,19 @@ class Remedies:
         for node in cluster.nodes.values():
             if node is not survivor:
                 cluster.add_empty(node, survivor)
+
+    def save_other_clusters(self) -> set[str]:
+        """Returns the keys that they serve. The test goes on requiring those that a backup lacks."""
+        cluster = self.cluster
+        cluster.look()
+        others = {view.cluster_id: cluster.nodes[name] for name, view in cluster.views.items() if view.cluster_id != cluster.id}
+        served: set[str] = set()
+        for cluster_id, node in others.items():
+            if keys := node.items(cluster_id):
+                self.followed.add("saved a younger cluster")
+                self.save_keys(node)
+                served.update(keys)
+        return served
 
     def choose_survivor(self) -> Node:
         candidates = []
