@@ -14,7 +14,7 @@ pub struct KeyEvent {
     pub revision: Revision,
     /// Unix time by the leader's clock. Lower than that of an earlier revision only if that clock was set back.
     pub time_ms: u64,
-    /// `None` if the key did not exist, or if the reader did not ask for it.
+    /// `None` if the key did not exist, or if the reader did not ask for it. At the compaction revision, it may also have been removed.
     pub before: Option<Versioned>,
     /// `None` if the key was deleted.
     pub after: Option<Versioned>,

@@ -69,6 +69,12 @@ pub(crate) enum CleanupStep {
     RemoveTombstones(Vec<(Key, Position)>),
     /// Removes values that are stored apart, each with its size.
     RemoveValues(Vec<(Position, u32)>),
+    /// Rewrites events and removes the values that they no longer refer to. It is one write, so a crash leaves neither a value
+    /// that no cleanup would find, nor an event whose previous value is missing.
+    RemoveReplaced {
+        events: Vec<Event>,
+        values: Vec<(Position, u32)>,
+    },
     RemoveEvents {
         below: Revision,
         bytes: u64,

@@ -262,7 +262,7 @@ impl Engine for MemoryEngine {
     fn clean(&self, step: CleanupStep) -> Result<(), StorageError> {
         let mut state = self.state.write();
         match step {
-            CleanupStep::Rewrite(events) => {
+            CleanupStep::Rewrite(events) | CleanupStep::RemoveReplaced { events, .. } => {
                 state.events.extend(events.into_iter().map(|event| (event.position(), event)))
             }
             CleanupStep::RemoveTombstones(deleted) => {

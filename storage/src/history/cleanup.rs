@@ -1,5 +1,5 @@
 //! Removes compacted events, their tombstones and the values that they replaced. Each node does this by itself,
-//! beside the application of entries.
+//! beside the application of entries. The events of the compaction revision stay, but may lose the values that they replaced.
 //!
 //! Invariant: no readable event points to a removed one, wherever a crash interrupts this. The next cleanup starts over.
 
@@ -17,13 +17,31 @@ use crate::state::record::{Content, Event, Position, Previous, Record};
 const STEP_BYTES_MAX: usize = 1 << 20;
 const STEP_TOMBSTONES_MAX: usize = 256;
 const STEP_VALUES_MAX: usize = 4_096;
+/// The compaction revision keeps the values that it has replaced up to this size, because a watch may ask for them. That covers
+/// any single value within etcd's default limit.
+const REPLACED_BYTES_MAX: u64 = 2 << 20;
+
+/// What a cleanup does with the values that the compaction revision has replaced, as far as they are stored apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReplacedValues {
+    Keep,
+    Remove,
+}
 
 /// `bytes` is the size of the events before `below`.
-pub(crate) fn remove(reader: &Reader, below: Revision, bytes: u64) -> Result<(), ReadFailure> {
+pub(crate) fn remove(
+    reader: &Reader,
+    below: Revision,
+    bytes: u64,
+    replaced: ReplacedValues,
+) -> Result<(), ReadFailure> {
     assert!(below <= reader.span.oldest, "history would be removed before it is compacted");
     copy_targets(reader, below)?;
     reader.shared.intact_from.fetch_max(below, Ordering::SeqCst);
     remove_leftovers(reader, below)?;
+    if replaced == ReplacedValues::Remove {
+        remove_replaced(reader, below)?;
+    }
     failpoint::reach("history-half-removed");
     Ok(reader.engine()?.clean(CleanupStep::RemoveEvents { below, bytes })?)
 }
@@ -36,6 +54,33 @@ pub(crate) fn freed_bytes(reader: &Reader, from: Revision, bytes_max: u64) -> Re
         Ok(bytes <= bytes_max)
     })?;
     Ok(bytes)
+}
+
+/// Whether a revision has replaced too much to keep it after a compaction at that revision.
+pub(crate) fn has_replaced_much(reader: &Reader, revision: Revision) -> Result<bool, ReadFailure> {
+    let mut bytes = 0;
+    scan_replacing(reader, revision, |_, (_, value_bytes)| {
+        bytes += u64::from(value_bytes);
+        Ok(bytes <= REPLACED_BYTES_MAX)
+    })?;
+    Ok(bytes > REPLACED_BYTES_MAX)
+}
+
+/// Visits the events of a revision that have a [`replaced_value`] from an earlier one. No read at that revision needs these values.
+fn scan_replacing(
+    reader: &Reader,
+    revision: Revision,
+    mut visit: impl FnMut(&Event, (Position, u32)) -> Result<bool, ReadFailure>,
+) -> Result<(), ReadFailure> {
+    reader.engine()?.scan_events(Position::first_of(revision), true, &mut |event| {
+        if event.position().revision > revision {
+            return Ok(false);
+        }
+        match replaced_value(event) {
+            Some(value @ (position, _)) if position.revision < revision => visit(event, value),
+            _ => Ok(true),
+        }
+    })
 }
 
 /// The position and size of a value that is stored apart, and removed with this event.
@@ -63,6 +108,26 @@ fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
         Ok(event.position().revision <= reader.span.current)
     })?;
     Ok(reader.engine()?.clean(CleanupStep::Rewrite(rewritten))?)
+}
+
+/// Removes the values that a revision has replaced. Its events then look as if their keys had not existed, so reads of earlier
+/// revisions must fail by now.
+fn remove_replaced(reader: &Reader, revision: Revision) -> Result<(), ReadFailure> {
+    assert!(revision <= reader.shared.intact_from.load(Ordering::SeqCst), "earlier reads would miss keys");
+    let (mut events, mut values, mut bytes) = (Vec::new(), Vec::new(), 0);
+    scan_replacing(reader, revision, |event, value| {
+        events.push(Event { previous: Previous::None, ..event.clone() });
+        values.push(value);
+        bytes += event.inline_bytes();
+        if bytes >= STEP_BYTES_MAX || values.len() >= STEP_VALUES_MAX {
+            bytes = 0;
+            let step = CleanupStep::RemoveReplaced { events: take(&mut events), values: take(&mut values) };
+            reader.engine()?.clean(step)?;
+            failpoint::reach("replaced-half-removed");
+        }
+        Ok(true)
+    })?;
+    Ok(reader.engine()?.clean(CleanupStep::RemoveReplaced { events, values })?)
 }
 
 /// Removes the tombstones of the events before `below`, and the values that those events replaced.

@@ -29,7 +29,8 @@ const COUNTS_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 /// Shared by all readers of one engine.
 pub(crate) struct ReaderState {
-    /// The cleanup has touched nothing from this revision on. It trails the compaction revision, so that reads in progress finish.
+    /// The cleanup has touched nothing from this revision on, apart from the values that this revision has replaced. It trails the
+    /// compaction revision, so that reads in progress finish.
     pub(crate) intact_from: AtomicU64,
     /// See [`FollowState::copied_at`](vaultdb_kv::follow::FollowState::copied_at).
     pub(crate) copied_at: AtomicU64,
@@ -205,13 +206,25 @@ impl EventLookup<'_> {
         let before = match interest {
             Interest::None => return Ok(None),
             Interest::Event => None,
-            Interest::EventAndBefore => self.load_previous(event)?,
+            Interest::EventAndBefore => self.load_previous_if_kept(event)?,
         };
         let key = event.key.clone();
         let after = self.reader.load(event.record.clone())?;
         let revision = event.position().revision;
         let new_lease = event.new_lease.clone();
         Ok(Some(KeyEvent { key, revision, time_ms: event.time_ms, before, after, new_lease }))
+    }
+
+    /// The cleanup may remove what the oldest intact revision has replaced after its event was read. That must not end a watch.
+    fn load_previous_if_kept(&mut self, event: &Event) -> Result<Option<Versioned>, ReadFailure> {
+        match self.load_previous(event) {
+            Err(ReadFailure::Refused(Refusal::Compacted { .. }))
+                if event.position().revision == self.reader.shared.intact_from.load(Ordering::SeqCst) =>
+            {
+                Ok(None)
+            }
+            loaded => loaded,
+        }
     }
 
     /// The key as it was before an event.

@@ -197,6 +197,7 @@ impl From<&Record> for Stub {
 /// The record that an event replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Previous<R = Box<Record>> {
+    /// The key had no record, or the event is of the compaction revision and the cleanup has removed the value.
     None,
     /// That of another event. Saves reading and writing the old value.
     At(Position),

@@ -15,6 +15,7 @@ use super::store_state::StoreState;
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::history::change_log::{self, ChangeFilter, RevisionSummary};
+use crate::history::cleanup::ReplacedValues;
 use crate::history::pins::HistoryPin;
 use crate::history::range::{self, Selection};
 use crate::history::reader::{Reader, ScanProgress, StoredKey};
@@ -360,22 +361,32 @@ impl<'s> History<'s> {
         self.state.watched(found).map(|revision| revision.min(self.span().current))
     }
 
-    /// Removes the compacted history before a revision from this node. Returns `false` if any of it is left for later.
+    /// Removes the compacted history before a revision from this node, and the values that this revision has replaced if they
+    /// are large. Returns `false` if any of it is left for later.
     pub fn clean(&self, below: Revision, when: Cleanup) -> Result<bool, ReadFailure> {
         self.reader.check_may_wait()?;
         let _guard = self.state.cleanup_lock.lock();
         let wanted = below.min(self.span().oldest);
         let below = self.state.pins.removable_below(wanted, Instant::now());
-        let kept = self.bytes_from(below)?;
-        match self.bytes_from(0)? - kept {
-            0 => Ok(below == wanted),
-            bytes if bytes < kept && when == Cleanup::IfLarge && self.state.disk.plan().has_room_for_copy => {
-                Ok(false)
-            }
-            bytes => {
-                self.state.watched(cleanup::remove(&self.reader, below, bytes)).map(|()| below == wanted)
-            }
+        let all_bytes = self.bytes_from(0)?;
+        let earlier_bytes = all_bytes - self.bytes_from(below)?;
+        // The revision itself counts as compacted, because its size may be mostly that of the values that it has replaced.
+        let later_bytes = self.bytes_from(below + 1)?;
+        let is_small = earlier_bytes > 0 && all_bytes - later_bytes < later_bytes;
+        if is_small && when == Cleanup::IfLarge && self.state.disk.plan().has_room_for_copy {
+            return Ok(false);
         }
+        let has_replaced_much =
+            below == wanted && self.state.watched(cleanup::has_replaced_much(&self.reader, below))?;
+        // A pin of the revision itself keeps its events whole, for a watch that is in the middle of them.
+        let is_pinned =
+            has_replaced_much && self.state.pins.removable_below(below + 1, Instant::now()) <= below;
+        let replaced =
+            if has_replaced_much && !is_pinned { ReplacedValues::Remove } else { ReplacedValues::Keep };
+        if earlier_bytes > 0 || replaced == ReplacedValues::Remove {
+            self.state.watched(cleanup::remove(&self.reader, below, earlier_bytes, replaced))?;
+        }
+        Ok(below == wanted && !is_pinned)
     }
 
     /// Frees the disk space of removed data, if the disk has come to need it or an earlier attempt has failed.

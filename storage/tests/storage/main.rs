@@ -26,6 +26,7 @@ mod log_salvage;
 mod quotas;
 mod range_compares;
 mod range_heads;
+mod replaced_values;
 mod restore;
 mod short_ranges;
 mod snapshot_transfer;

@@ -103,15 +103,21 @@ fn encode(db: &DB, step: &CleanupStep) -> Result<WriteBatch, StorageError> {
                 }
             }
         }
-        CleanupStep::RemoveValues(values) => {
-            values.iter().for_each(|(position, _)| batch.delete(key_layout::value_key(*position)));
-            count_removed(db, &mut batch, values.iter().map(|(_, bytes)| u64::from(*bytes)).sum())?;
+        CleanupStep::RemoveValues(values) => remove_values(db, &mut batch, values)?,
+        CleanupStep::RemoveReplaced { events, values } => {
+            event_blocks::rewrite(db, &mut batch, events)?;
+            remove_values(db, &mut batch, values)?;
         }
         CleanupStep::RemoveEvents { below, .. } => {
             event_blocks::remove_before(db, &mut batch, Position::first_of(*below))?
         }
     }
     Ok(batch)
+}
+
+fn remove_values(db: &DB, batch: &mut WriteBatch, values: &[(Position, u32)]) -> Result<(), StorageError> {
+    values.iter().for_each(|(position, _)| batch.delete(key_layout::value_key(*position)));
+    count_removed(db, batch, values.iter().map(|(_, bytes)| u64::from(*bytes)).sum())
 }
 
 /// Notes for [`Garbage::reclaim`] that the batch removes values of this size.
