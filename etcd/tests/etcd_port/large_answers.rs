@@ -13,10 +13,10 @@ use tonic::body::Body;
 use tonic::{Code, Status, Streaming};
 use vaultdb_etcd::proto::etcdserverpb::response_op::Response::ResponseRange;
 use vaultdb_etcd::proto::etcdserverpb::{
-    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse, WatchResponse,
+    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
 };
-use vaultdb_kv::{Command, Key};
-use vaultdb_storage::Cleanup;
+use vaultdb_kv::{version, Command, Key};
+use vaultdb_storage::{Cleanup, LogId, Op, StateMachine, StoreOptions};
 
 use crate::client::{Client, A, B, END};
 use crate::server::{run, until, Plan, Server};
@@ -25,12 +25,17 @@ fn little_memory(plan: &mut Plan) {
     (plan.node.shares.answer_bytes, plan.node.shares.watch_bytes) = (256 << 10, 64 << 10);
 }
 
-/// Sets long keys that begin with "a", in one revision, which it returns.
-fn fill(server: &Server, numbers: impl Iterator<Item = usize>, value_bytes: usize) -> i64 {
+/// Sets long keys that begin with "a".
+fn set_long_keys(numbers: impl Iterator<Item = usize>, value_bytes: usize) -> Command {
     let pair = |number: usize| {
         (Key::new(format!("a{number:0>200}")).unwrap(), vec![number as u8; value_bytes].into())
     };
-    server.fake.commit(Command::Set { pairs: numbers.map(pair).collect() }).applied.revision as i64
+    Command::Set { pairs: numbers.map(pair).collect() }
+}
+
+/// Commits [`set_long_keys`] as one revision, which it returns.
+fn fill(server: &Server, numbers: impl Iterator<Item = usize>, value_bytes: usize) -> i64 {
+    server.fake.commit(set_long_keys(numbers, value_bytes)).applied.revision as i64
 }
 
 fn all_keys_and(mut fields: Value) -> Value {
@@ -284,5 +289,37 @@ fn a_large_revision_arrives_in_one_message_or_in_fragments() {
 
         server.set(&["a"], 1);
         assert_eq!([whole.next().await.events.len(), fragments.next().await.events.len()], [1, 1]);
+    });
+}
+
+#[test]
+fn a_message_whose_events_lose_their_previous_values_is_aborted() {
+    run(little_memory, async |server| {
+        fill(server, 0..100, 8_000);
+        let start = fill(server, 0..100, 8_000);
+        let create = json!({ "key": A, "range_end": B, "prev_kv": true, "start_revision": start });
+        let request: WatchRequest = serde_json::from_value(json!({ "create_request": create })).unwrap();
+        let client = Client::connect(server).await.with("content-type", "application/grpc");
+        let request = Body::new(Full::new(Bytes::from(frame(&request))));
+        let mut body = client.post("/etcdserverpb.Watch/Watch", request).await.into_body();
+        // Only the message with the events is this long.
+        let mut received_bytes = 0;
+        while received_bytes < 8_000 {
+            received_bytes += body.frame().await.unwrap().unwrap().data_ref().unwrap().len();
+        }
+
+        // In this snapshot, the revision has no previous values, as after the cleanup of a store on disk.
+        let commands = [
+            Command::RaiseVersion { to: version::HISTORY },
+            set_long_keys(100..101, 1),
+            set_long_keys(0..100, 8_000),
+            Command::Compact { revision: start as u64 },
+        ];
+        let peer = StateMachine::in_memory(StoreOptions::default());
+        for (index, command) in (0..).zip(commands) {
+            peer.apply(&[(LogId { term: 1, index }, Op::Command(command.into()))]).unwrap();
+        }
+        server.fake.store.install_snapshot(&peer.build_snapshot().unwrap()).unwrap();
+        assert_eq!(body.collect().await.unwrap().trailers().unwrap()["grpc-status"], "14");
     });
 }

@@ -16,6 +16,8 @@ pub(super) struct LargeRevision {
     notice: Notice,
     /// The beginning of the message, until it is sent.
     head: Option<Vec<u8>>,
+    /// What the length in that beginning leaves for the events that are not sent yet. `None` if no length was announced.
+    unsent_bytes: Option<u64>,
     is_complete: bool,
 }
 
@@ -28,14 +30,16 @@ impl LargeRevision {
         wire: Wire,
     ) -> Result<Result<Self, Revision>, Error> {
         let (with_before, mut head, mut events_bytes) = (notice.format.with_before, Vec::new(), 0);
-        if wire == Wire::Grpc && !notice.format.in_fragments {
+        let has_length = wire == Wire::Grpc && !notice.format.in_fragments;
+        if has_length {
             events_bytes = match watch.measure_parts(move |event| binary_size(event, with_before)).await {
                 Err(ReadError::Refused(Refusal::Compacted { oldest })) => return Ok(Err(oldest)),
                 measured => measured.map_err(Error::of_later_part)?,
             };
         }
+        let unsent_bytes = has_length.then_some(events_bytes);
         Ok(match notice::open(wire, &notice.response, events_bytes, &mut head) {
-            Ok(()) => Ok(Self { notice, head: Some(head), is_complete: false }),
+            Ok(()) => Ok(Self { notice, head: Some(head), unsent_bytes, is_complete: false }),
             // No message can hold it.
             Err(_) => Err(revision + 1),
         })
@@ -67,11 +71,26 @@ impl LargeRevision {
             return Ok(Some(fragments));
         }
         let (is_first, mut out) = (self.head.is_some(), self.head.take().unwrap_or_default());
+        let head_bytes = out.len();
         notice::push_events(call.wire, &events, self.notice.format, is_first, &mut out);
+        self.count_sent((out.len() - head_bytes) as u64)?;
         if self.is_complete {
             notice::close(call.wire, &mut out);
         }
         out.shrink_to_fit();
         Ok(Some(out))
+    }
+
+    /// Fails if the events no longer have the announced length. After a compaction at their revision, the cleanup or a snapshot
+    /// may take their previous values away. The client would then read the next message as a part of this one.
+    fn count_sent(&mut self, bytes: u64) -> Result<(), Error> {
+        let Some(unsent_bytes) = &mut self.unsent_bytes else { return Ok(()) };
+        let fits = if self.is_complete { bytes == *unsent_bytes } else { bytes < *unsent_bytes };
+        if !fits {
+            log::warn!("a watch stream was aborted inside a revision: its previous values were compacted");
+            return Err(Error::READ_TIMED_OUT);
+        }
+        *unsent_bytes -= bytes;
+        Ok(())
     }
 }
