@@ -22,7 +22,7 @@ use crate::follow::Follow;
 use crate::history::{Compacted, Diff, KeyHistory, Moment, Revisions, Undo};
 use crate::item::Versioned;
 use crate::lease::{Expiry, Lease, LeasedWrite, Lock, LockHolder, LockState};
-use crate::listing::Listing;
+use crate::listing::{read_first_key, Listing};
 use crate::login::{Password, TokenSource};
 use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::quotas::Quotas;
@@ -320,6 +320,18 @@ impl Cluster {
     /// The keys that begin with `prefix`, without values.
     pub async fn list_keys(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
         self.begin_listing(list_request(prefix.as_ref()).query("keys_only", "true")).await
+    }
+
+    /// The smallest key that begins with `prefix`.
+    pub async fn first_key(&self, prefix: impl AsRef<[u8]>) -> Result<Option<Bytes>, RequestError> {
+        read_first_key(&self.nodes, self.with_consistency(list_request(prefix.as_ref())).at(self.revision))
+            .await
+    }
+
+    /// The largest key that begins with `prefix`.
+    pub async fn last_key(&self, prefix: impl AsRef<[u8]>) -> Result<Option<Bytes>, RequestError> {
+        let request = list_request(prefix.as_ref()).query("reverse", "true");
+        read_first_key(&self.nodes, self.with_consistency(request).at(self.revision)).await
     }
 
     /// One level below `prefix`, without values. The keys with a further separator are replaced by their folders.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use vaultdb_kv::Revision;
 
+use crate::client::Response;
 use crate::error::RequestError;
 use crate::failover::{json, Failover, Served};
 use crate::item::Item;
@@ -110,4 +111,18 @@ impl Listing {
             served => served,
         }
     }
+}
+
+/// Asks for a stream of one line. After a page, the node would keep its view for a minute, and with it the space of deleted keys.
+pub(crate) async fn read_first_key(
+    nodes: &Failover,
+    listing: Request,
+) -> Result<Option<Bytes>, RequestError> {
+    let request =
+        listing.query("keys_only", "true").query("limit", "1").header("accept", "application/x-ndjson");
+    let decode = |response: Response| match response.body.is_empty() {
+        true => Ok(None),
+        false => json::<Item>(response).map(|item| Some(item.key)),
+    };
+    Ok(nodes.read(request, decode).await?.answer)
 }

@@ -98,6 +98,11 @@ impl Operation {
         Self::named("get", keys.0)
     }
 
+    /// Like [`Operation::get`], but its result has only the count.
+    pub fn count(keys: Keys) -> Self {
+        Self::named("get", keys.0.with("limit", 0))
+    }
+
     /// Adds to a counter. [`Cluster::transact`](crate::Cluster::transact) returns the sum.
     pub fn incr(key: impl AsRef<[u8]>, by: i64) -> Self {
         Self::named("incr", Keys::one(key).0.with("by", by))
