@@ -117,6 +117,7 @@ impl ClientCommand {
             }
             // Whatever the node's default is, "now" must include all acknowledged writes.
             Self::Undo(UndoArgs { cluster, .. })
+            | Self::Del(DelArgs { cluster, in_batches: true, .. })
             | Self::Run(RunArgs { cluster, .. })
             | Self::Cp(CopyArgs { cluster, .. })
             | Self::Mv(CopyArgs { cluster, .. })

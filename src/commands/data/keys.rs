@@ -15,6 +15,7 @@ use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{Key, KeyBounds, LeaseId, Revision};
 
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::data::batched_delete::{delete_in_batches, lacks_space};
 use crate::commands::data::listing::print_listing;
 use crate::commands::output::{
     count_keys, for_stdout, is_terminal, print, remark, shell_word, show_key, to_json, Output,
@@ -74,6 +75,9 @@ pub struct DelArgs {
     /// Delete all keys that begin with KEY, in one atomic write
     #[arg(long, conflicts_with = "if_revision")]
     prefix: bool,
+    /// With --prefix: delete in several writes, and wait for space between them. It is not atomic, but works on a full disk
+    #[arg(long, requires = "prefix", conflicts_with = "if_revision")]
+    pub in_batches: bool,
     /// Do not ask about a prefix that covers several folders, even on a terminal
     #[arg(long)]
     yes: bool,
@@ -200,7 +204,10 @@ impl DelArgs {
         if self.prefix {
             let neighbors = find_neighbors(cluster, self.key.as_bytes()).await;
             warn_and_ask(neighbors.map_err(WriteError::NotApplied)?, self.yes)?;
-            let answer = cluster.delete_prefix(self.key.as_bytes()).await?;
+            if self.in_batches {
+                return delete_in_batches(cluster, self.key.as_bytes(), self.cluster.output).await;
+            }
+            let answer = cluster.delete_prefix(self.key.as_bytes()).await.map_err(suggest_batches)?;
             if answer.deleted == 0 {
                 explain_no_match(self.key.as_bytes());
             }
@@ -217,5 +224,14 @@ impl DelArgs {
             false => "the key did not exist".to_owned(),
         };
         self.cluster.output.print(&text, &answer)
+    }
+}
+
+fn suggest_batches(error: WriteError) -> Failure {
+    match lacks_space(&error) {
+        true => Failure::Other(format!(
+            "{error}. To delete the keys in several writes that fit, which is not atomic, add --in-batches"
+        )),
+        false => error.into(),
     }
 }

@@ -1,5 +1,6 @@
 //! The commands that read, write and examine keys.
 
+pub mod batched_delete;
 pub mod change_log;
 pub mod copy;
 pub mod du;

@@ -5,6 +5,7 @@ mod conditions;
 mod connection_limit;
 pub mod corruption;
 mod cut_off;
+mod delete_in_batches;
 mod early_ack;
 mod failpoints;
 mod handover;

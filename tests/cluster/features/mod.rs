@@ -2,6 +2,7 @@
 
 pub mod archive_commands;
 mod backup_streams;
+mod batched_delete;
 mod bench;
 mod cli;
 mod client_commands;
