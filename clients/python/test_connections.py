@@ -12,6 +12,7 @@ from unittest import mock
 import vaultdb
 from test_vaultdb import NODE, client
 from vaultdb._connection import Connection
+from vaultdb._nodes import Nodes
 from vaultdb._pool import WRITE_IDLE_SECONDS_MAX
 from vaultdb._runtime import run_blocking
 
@@ -88,6 +89,25 @@ class Kept(unittest.TestCase):
         with mock.patch.object(Connection, "_read_head", side_effect=KeyboardInterrupt):
             self.assertRaises(KeyboardInterrupt, db.get, "interrupted")
         self.assertIsNone(db.get("absent"))
+
+
+class FullDisks(unittest.TestCase):
+    def test_a_refusal_for_lack_of_space_is_final_only_once_all_nodes_have_given_it(self):
+        problem = {"code": "out_of_space", "detail": "full", "applied": "no"}
+        send = Nodes._send_signed_in
+        refusals = []
+
+        async def refuse_elsewhere(nodes, endpoint, request, headers):
+            if endpoint == NODE:
+                return await send(nodes, endpoint, request, headers)
+            refusals.append(endpoint)
+            return mock.Mock(status=507, endpoint=endpoint, cluster=None, problem=lambda: problem)
+
+        with mock.patch.object(Nodes, "_send_signed_in", refuse_elsewhere):
+            client("127.0.0.1:1", NODE).put("beside a full node", "")
+            with self.assertRaises(vaultdb.NotApplied) as raised:
+                client("127.0.0.1:1", "127.0.0.1:2").put("on full nodes", "")
+        self.assertEqual((raised.exception.code, refusals), ("out_of_space", ["127.0.0.1:1", "127.0.0.1:1", "127.0.0.1:2"]))
 
 
 class Framing(unittest.TestCase):

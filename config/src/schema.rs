@@ -230,9 +230,9 @@ settings! {
         write_buffer_bytes: Option<u64> = None, bytes(64 * KIB..=4 * GIB);
 
         /// With less free space than this, or than a twentieth of the file system if that is less, besides what compactions
-        /// need, writes that set a value are refused; 0: never.
+        /// need, the node has no room for values; 0: never.
         disk_free_bytes_min: u64 = 256 * MIB, bytes(0..=TIB);
-        /// Largest size of a file that reserves space for essential writes on a full disk; 0: none.
+        /// Most space that is kept for a start, for deletes and for the end of leases on a full disk; 0: none.
         ballast_bytes: u64 = 512 * MIB, bytes(0..=TIB);
 
         /// After this many restarts of one actor within `restart_window_ms`, the next failure stops the node.

@@ -97,8 +97,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} refuses writes"
-          description: "The disk of {{ $labels.instance }} is nearly full: writes that set a value fail with out_of_space."
+          summary: "{{ $labels.instance }} has no room for values"
+          description: "The disk of {{ $labels.instance }} is tight or paused. Values fail with out_of_space unless a majority has room."
           runbook: docs/operate/troubleshooting.md#a-disk-is-full
       - alert: VaultdbDiskSpaceLow
         expr: vaultdb_disk_free_bytes < 2147483648

@@ -17,7 +17,8 @@ from ._types import ConditionFailed, Error, NotApplied, OutcomeUnknown
 _ATTEMPTS_PER_TIMEOUT = 3
 _TIMEOUT_SECONDS_MAX = 180
 BACKOFF_SECONDS = 0.2
-_RETRIED_STATUSES = (408, 429, 500, 502, 503, 504)
+_OUT_OF_SPACE = 507
+_RETRIED_STATUSES = (408, 429, 500, 502, 503, 504, _OUT_OF_SPACE)
 _ANY_CLUSTER = "any"
 # A wrong token is refused at once. So a node that has kept a request for a lock this long had accepted its token.
 _ACCEPTED_AFTER_SECONDS = 0.5
@@ -148,6 +149,9 @@ class Nodes:
                     refusals.append(answer)
                 if time.monotonic() + BACKOFF_SECONDS >= deadline:
                     raise failures.error()
+            # Only one node's disk may be full. If all nodes say so, waiting does not help.
+            if refusals and all(refusal.status == _OUT_OF_SPACE for refusal in refusals):
+                raise failures.error()
             await self.runtime.sleep(BACKOFF_SECONDS)
             # Another cluster does not know the idempotency key.
             if not failures.may_be_applied:

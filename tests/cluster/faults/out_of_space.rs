@@ -1,7 +1,5 @@
-//! A node whose disk is nearly full refuses writes that set a value with 507. Reads, deletes and membership changes
-//! continue, and writes resume once there is space. See `own_data_fills_disk.rs` for a disk without a free byte.
-//!
-//! Uses small in-memory file systems where this machine allows mounting them, otherwise fault injection.
+//! Another program leaves little space on the disks of a cluster. Values are refused with 507 only if no majority has room. Reads, deletes
+//! and membership changes continue. See `paused_disk.rs` for a disk without a free byte.
 
 use std::time::Duration;
 
@@ -12,7 +10,7 @@ use tempfile::TempDir;
 
 /// Size of a node's disk. Writes are refused below a twentieth of it (4.8 MiB) and accepted again at 6 MiB.
 const DISK_MIB: u32 = 96;
-/// Between the lower limit (1.2 MiB) and the limit for writes.
+/// Between the floor (1.2 MiB) and the limit for values.
 const LOW_BYTES: u64 = 3 * 1024 * 1024;
 /// Time limit for a node to check its disk, which it does once a second.
 const LOOK_LIMIT: Duration = Duration::from_secs(15);
@@ -21,47 +19,32 @@ const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// The disks of a test.
 struct Disks {
-    /// One for each node; empty if mounting is not allowed.
+    /// One for each node.
     mounted: Vec<SmallDisk>,
     _dir: TempDir,
 }
 
 impl Disks {
-    fn new(count: usize) -> Self {
+    /// `None` if this machine does not allow mounting.
+    fn new(count: usize) -> Option<Self> {
         let dir = tempfile::Builder::new().prefix("vaultdb-disks-").tempdir().unwrap();
         let disk = |i: usize| SmallDisk::mount(&dir.path().join(i.to_string()), DISK_MIB);
-        let mounted = (0..count).map(disk).collect::<Result<_, String>>().unwrap_or_else(|why| {
-            skip("nodes on small disks", &why);
-            Vec::new()
+        let mounted = (0..count).map(disk).collect::<Result<_, String>>();
+        Some(Self { mounted: mounted.inspect_err(|why| skip("nodes on small disks", why)).ok()?, _dir: dir })
+    }
+
+    fn make_tight(&self, cluster: &Cluster, i: usize) {
+        eventually(&format!("node{i} says that its disk is tight"), LOOK_LIMIT, || {
+            self.mounted[i].leave(LOW_BYTES);
+            let status = cluster.status(i);
+            (status.0["disk"]["state"] == "tight").then_some(()).ok_or(status.0["disk"].to_string())
         });
-        Self { mounted, _dir: dir }
-    }
-
-    fn fill(&self, cluster: &Cluster, i: usize) {
-        match self.mounted.get(i) {
-            Some(disk) => disk.leave(LOW_BYTES),
-            None => {
-                let fault = r#"{"kind":"disk_full","duration":"10m"}"#;
-                assert_eq!(cluster.ask(i, &Request::post("/v1/faults", fault)).status, 200);
-            }
-        }
-    }
-
-    fn empty(&self, cluster: &Cluster, i: usize) {
-        match self.mounted.get(i) {
-            Some(disk) => disk.clear(),
-            None => assert_eq!(cluster.ask(i, &Request::delete("/v1/faults")).status, 200),
-        }
     }
 }
 
-fn plan(nodes: usize) -> Plan {
-    Plan { flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(nodes) }
-}
-
-/// Starts nodes on the small disks, and any further nodes on the normal disk.
+/// Starts nodes on the small disks.
 fn start(disks: &Disks, nodes: usize) -> Cluster {
-    let mut cluster = Cluster::prepare(&plan(nodes));
+    let mut cluster = Cluster::prepare(&Plan::nodes(nodes));
     for (node, disk) in cluster.nodes.iter_mut().zip(&disks.mounted) {
         node.data = disk.path.join("data");
     }
@@ -130,16 +113,6 @@ fn wait_taken(cluster: &Cluster, i: usize) {
     });
 }
 
-/// The reported state can change at each check, since deleting the ballast frees space.
-fn wait_says_low(cluster: &Cluster, i: usize) {
-    eventually(&format!("node{i} says that its disk is nearly full"), LOOK_LIMIT, || {
-        match disk_state(cluster, i) {
-            state if state == "healthy" => Err(state),
-            _ => Ok(()),
-        }
-    });
-}
-
 /// Reads and deletes succeed through node `i`.
 fn reads_and_deletes(cluster: &Cluster, i: usize, key: &str) {
     assert_eq!(cluster.must_get(i, key).as_deref(), Some("v"));
@@ -158,7 +131,7 @@ fn metric(cluster: &Cluster, i: usize, name: &str) -> u64 {
 
 #[test]
 fn growth_ends_on_a_full_disk_and_the_rest_goes_on() {
-    let disks = Disks::new(3);
+    let Some(disks) = Disks::new(3) else { return };
     let mut cluster = start(&disks, 3);
     let leader = cluster.leader();
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -169,57 +142,44 @@ fn growth_ends_on_a_full_disk_and_the_rest_goes_on() {
         assert_eq!(metric(&cluster, i, "vaultdb_disk_read_only"), 0);
     }
 
-    // A follower with a full disk refuses only the writes sent to it.
-    disks.fill(&cluster, follower);
-    wait_refused(&cluster, follower, &format!("node{follower}"));
+    // One tight follower changes nothing, not even for its own clients.
+    disks.make_tight(&cluster, follower);
+    assert_eq!(disk_state(&cluster, follower), "degraded");
     for i in 0..3 {
         reads_and_deletes(&cluster, i, &format!("follower-{i}"));
+        cluster.must_put(i, "taken", &i.to_string());
+        assert_eq!(cluster.must_get(follower, "taken"), Some(i.to_string()));
     }
-    for i in [leader, other] {
-        cluster.must_put(i, "taken", "v");
-        assert_eq!(disk_state(&cluster, i), "healthy");
-    }
-    disks.empty(&cluster, follower);
+    disks.mounted[follower].clear();
     wait_taken(&cluster, follower);
 
-    // A leader with a full disk hands over.
-    disks.fill(&cluster, leader);
-    wait_refused(&cluster, leader, &format!("node{leader}"));
+    // A tight leader hands over.
+    disks.make_tight(&cluster, leader);
     cluster.wait_for_leader_other_than(leader);
     for i in [follower, other] {
         wait_taken(&cluster, i);
     }
 
-    // A leader that has space refuses what no majority could store.
+    // A leader that has room refuses values for which no majority has it.
     let successor = cluster.leader();
     let last = follower + other - successor;
-    disks.fill(&cluster, last);
-    eventually("the leader refuses for its followers", LOOK_LIMIT, || {
-        let response = cluster.put(successor, "tried", "v", "");
-        if response.status == 507 {
-            Ok(())
-        } else {
-            Err(response.text())
-        }
-    });
+    disks.make_tight(&cluster, last);
+    wait_refused(&cluster, successor, &format!("node{}", leader.min(last)));
     assert_eq!(disk_state(&cluster, successor), "healthy");
 
-    // If all disks are full, only growth ends.
-    disks.fill(&cluster, successor);
-    wait_says_low(&cluster, successor);
+    // If all disks are tight, only growth ends.
+    disks.make_tight(&cluster, successor);
     for i in 0..3 {
-        wait_refused(&cluster, i, &format!("node{i}"));
-    }
-    for i in 0..3 {
+        wait_refused(&cluster, i, &format!("node{successor}"));
         reads_and_deletes(&cluster, i, &format!("leader-{i}"));
     }
-    wait_says_low(&cluster, leader);
     assert_eq!(metric(&cluster, leader, "vaultdb_disk_read_only"), 1);
+    assert_eq!(metric(&cluster, leader, r#"vaultdb_disk_state{state="tight"}"#), 1);
+    assert_eq!(metric(&cluster, leader, "vaultdb_disk_room_bytes"), 0);
     assert!(metric(&cluster, leader, "vaultdb_disk_free_bytes") <= LOW_BYTES);
     assert!(metric(&cluster, leader, "vaultdb_disk_total_bytes") > LOW_BYTES);
     join_and_leave(&mut cluster, leader);
-    refused_for(&cluster, other, &format!("node{other}"));
-    (0..3).for_each(|i| disks.empty(&cluster, i));
+    disks.mounted.iter().for_each(SmallDisk::clear);
     for i in [leader, follower, other] {
         wait_taken(&cluster, i);
     }

@@ -9,6 +9,7 @@ import itertools
 import json
 import random
 import uuid
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -49,6 +50,8 @@ class Client:
         self.leases: list[str] = []
         # Otherwise a refusal for lack of space must end by itself.
         self.may_lack_space = False
+        # This is called before a write is repeated.
+        self.on_failure: Callable[[], None] = lambda: None
 
     def value(self, length: int) -> str:
         start = self.dice.randrange(len(self.text) - length)
@@ -65,6 +68,7 @@ class Client:
             if status == 200 or (ends_at and f'"code":"{ends_at}"'.encode() in answer):
                 return json.loads(answer), was_unknown
             was_unknown |= expect_documented(node, what, status, answer).get("applied") != "no"
+            self.on_failure()
         raise Failed(f"{what} keeps failing, at last on {node.name}: {status} {answer[:500]!r}")
 
     def store(self, pairs: dict[str, str], lease: str | None = None, comparisons: list[Any] | None = None) -> bool:

@@ -50,10 +50,22 @@ class Faults:
         victims = self.cluster.select(fault.victims)
         for node in victims:
             node.disk.fill()
+        filled = list(victims)
+
+        def remove_files() -> None:
+            while filled:
+                filled.pop().disk.mend()
+
+        def remove_files_if_needed() -> None:
+            """Nothing is promised while a majority is paused or down. The nodes must say so, and then resume by themselves."""
+            states = [(node.get("/status").get("disk") or {}).get("state") for node in self.cluster.voters]
+            if "paused" in states and sum(state in ("open", "tight") for state in states) <= len(states) // 2:
+                remove_files()
+
         self.client.may_lack_space = True
+        self.client.on_failure = remove_files_if_needed
         yield
-        for node in victims:
-            node.disk.mend()
+        remove_files()
 
     @contextlib.contextmanager
     def own_data(self, _: Fault) -> Iterator[None]:

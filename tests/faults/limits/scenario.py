@@ -90,7 +90,7 @@ def run_round(cluster: Cluster, client: Client, faults: Faults, planned: Round) 
         for request in planned.requests:
             note(request)
             getattr(client, request.replace(" ", "_"))()
-        # No fault may stop a delete, even if it needs the nodes that were just restarted.
+        # Only a paused majority may delay a delete, even if it needs the nodes that were just restarted.
         note("small delete")
         faults.wait_for_kills()
         client.delete_everything("probe/")

@@ -104,7 +104,7 @@ class Faults:
     def fill_disk(self, _: Fault, victims: list[Node]) -> None:
         for node in victims:
             node.disk.fill()
-            # A follower without space lags, as "Disk space" in docs/reference/limits.md says.
+            # A node without space is paused, as "Disk space" in docs/reference/limits.md says.
             self.harm.unavailable.add(node.name)
 
     def slow_names(self, _: Fault, __: list[Node]) -> None:

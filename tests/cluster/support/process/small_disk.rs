@@ -7,6 +7,9 @@ use std::process::Command;
 
 use rustix::fs::{fallocate, statvfs, FallocateFlags};
 
+/// This is far more than a node needs, and few enough to use up.
+const INODES: u32 = 20_000;
+
 /// Unmounts the file system when dropped. All processes with open files there must have exited before.
 pub struct SmallDisk {
     pub path: PathBuf,
@@ -20,7 +23,7 @@ impl SmallDisk {
     pub fn mount(path: &Path, mib: u32) -> Result<Self, String> {
         fs::create_dir(path).map_err(|error| error.to_string())?;
         let mut command = Command::new("mount");
-        command.args(["-t", "tmpfs", "-o", &format!("size={mib}M"), "tmpfs"]).arg(path);
+        command.args(["-t", "tmpfs", "-o", &format!("size={mib}M,nr_inodes={INODES}"), "tmpfs"]).arg(path);
         let output = command.output().map_err(|error| format!("mount: {error}"))?;
         match output.status.success() {
             true => Ok(Self { path: path.to_owned() }),
@@ -50,7 +53,16 @@ impl SmallDisk {
         }
     }
 
-    /// Deletes that file.
+    /// Creates empty files until no inode is left, and returns their directory.
+    pub fn use_up_inodes(&self) -> PathBuf {
+        let dir = self.path.join("empty-files");
+        fs::create_dir(&dir).expect("an inode");
+        let is_exhausted = (0..INODES).any(|number| File::create(dir.join(number.to_string())).is_err());
+        assert!(is_exhausted);
+        dir
+    }
+
+    /// Deletes the file of [`SmallDisk::leave`].
     pub fn clear(&self) {
         match fs::remove_file(self.filler()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => panic!("the filler: {error}"),
