@@ -67,7 +67,7 @@ async fn a_full_disk_pauses_the_node_and_leaves_its_ballast() {
     until("data is accepted again", || async { node.worker.submit(set("k"), within(5_000)).await.is_ok() })
         .await;
     until("it has recovered", || async {
-        node.events().iter().any(|event| event.what == EventKind::Recovered)
+        node.events().iter().any(|event| event.component == "disk" && event.what == EventKind::Recovered)
     })
     .await;
     assert_eq!(node.health("disk").await.0, Health::Healthy);
