@@ -1,4 +1,4 @@
-//! A simulated disk in memory. Any call can fail, and a crash can lose everything that was not synced.
+//! A simulated disk in memory. It can fill up, any call can fail, and a crash can lose everything that was not synced.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use rustix::io::Errno;
 use vaultdb_kv::failpoint;
 
 use super::disk::{Disk, DiskFile};
@@ -25,6 +26,21 @@ pub enum Call {
 
 /// The content of each file by name.
 pub type Image = BTreeMap<String, Vec<u8>>;
+
+/// What the files of a disk may take. Beyond that, calls fail with `ENOSPC`. Overwriting needs no space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Capacity {
+    /// No file grows if all files together would then be larger than this.
+    pub bytes: u64,
+    /// Without inodes, no file can be created.
+    pub has_inodes: bool,
+}
+
+impl Default for Capacity {
+    fn default() -> Self {
+        Self { bytes: u64::MAX, has_inodes: true }
+    }
+}
 
 #[derive(Clone, Default)]
 pub struct SimDisk(Arc<Inner>);
@@ -48,6 +64,7 @@ struct State {
     failed: bool,
     paused: bool,
     sync_time: Duration,
+    capacity: Capacity,
 }
 
 #[derive(Default)]
@@ -110,6 +127,16 @@ impl SimDisk {
         self.0.state.lock().sync_time = time;
     }
 
+    /// Files that are larger already stay as they are.
+    pub fn set_capacity(&self, capacity: Capacity) {
+        self.0.state.lock().capacity = capacity;
+    }
+
+    /// Returns the size of all files together.
+    pub fn used_bytes(&self) -> u64 {
+        self.0.state.lock().used_bytes()
+    }
+
     /// Makes removals wait until the result is dropped.
     pub fn hold_removals(&self) -> MutexGuard<'_, ()> {
         self.0.removals.lock()
@@ -135,6 +162,19 @@ impl State {
         }
     }
 
+    fn used_bytes(&self) -> u64 {
+        self.names.values().map(|id| self.files[*id].now.len() as u64).sum()
+    }
+
+    /// Fails if the file `id` has no space to reach the byte `end`.
+    fn check_space(&self, id: usize, end: u64) -> io::Result<()> {
+        let growth = end.saturating_sub(self.files[id].now.len() as u64);
+        if growth > 0 && self.used_bytes() + growth > self.capacity.bytes {
+            return Err(Errno::NOSPC.into());
+        }
+        Ok(())
+    }
+
     fn file(&self, name: &str) -> io::Result<usize> {
         self.names.get(name).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -153,6 +193,9 @@ impl Disk for SimDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.0.state.lock();
         state.call(Call::Create)?;
+        if !state.capacity.has_inodes && !state.names.contains_key(name) {
+            return Err(Errno::NOSPC.into());
+        }
         let id = state.files.len();
         state.files.push(Content::default());
         state.names.insert(name.to_owned(), id);
@@ -209,6 +252,7 @@ impl DiskFile for SimFile {
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
         let mut state = self.disk.state.lock();
+        state.check_space(self.id, at + bytes.len() as u64)?;
         let called = state.call(Call::Write);
         // A failed write may have written a part.
         let bytes = if called.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
