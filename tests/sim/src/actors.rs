@@ -8,6 +8,7 @@ use vaultdb_actors::process_stats::{Clocks, LinuxStats, ProcessStats, SystemStat
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_consensus::identity::Member;
 use vaultdb_consensus::Consensus;
+use vaultdb_kv::DiskBudget;
 
 pub struct Actors {
     pub system: System,
@@ -16,7 +17,12 @@ pub struct Actors {
 
 impl Actors {
     /// Called inside an actix system.
-    pub fn start(member: &Member, consensus: Consensus, time_scale: u64) -> Self {
+    pub fn start(
+        member: &Member,
+        consensus: Consensus,
+        disk_budget: Arc<DiskBudget>,
+        time_scale: u64,
+    ) -> Self {
         let Member { name, addr, .. } = member.clone();
         let info = NodeInfo { name, haddr: addr.http, raddr: addr.raft, version: env!("CARGO_PKG_VERSION") };
         let (usual, scale) = (HealthOptions::default(), time_scale as u32);
@@ -26,8 +32,9 @@ impl Actors {
             probe_failed: usual.probe_failed * scale,
             ..usual
         };
-        let system =
-            System::start(info, Options { health, system_stats: Arc::new(FixedStats), ..Options::default() });
+        let options =
+            Options { health, disk_budget, system_stats: Arc::new(FixedStats), ..Options::default() };
+        let system = System::start(info, options);
         system.attach(consensus);
         Self { worker: system.handle().worker(), system }
     }

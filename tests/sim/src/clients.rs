@@ -141,17 +141,7 @@ impl Clients {
 
     async fn propose(&self, node: usize, command: Arc<Command>) -> Outcome {
         let Some(client) = self.cluster.client(node) else { return Outcome::Refused };
-        let work = async move |node: Consensus| {
-            let deadline = Instant::now() + REQUEST_MAX;
-            let leadership = node.leadership();
-            let answers = match &leadership.leader {
-                Some(_) if leadership.is_local => node.propose(vec![command], Instant::now(), deadline).await,
-                Some(leader) => node.forward(leader.id, vec![command], deadline).await,
-                None => vec![Err(ProposeError::NotLeader)],
-            };
-            answers.into_iter().next()
-        };
-        match client.ask(work).await.flatten() {
+        match client.write(command, REQUEST_MAX).await {
             Some(Ok(committed)) => Outcome::Applied(committed.applied.revision, committed.applied.result),
             None | Some(Err(ProposeError::Unknown { .. })) => Outcome::Unknown,
             Some(Err(_)) => Outcome::Refused,

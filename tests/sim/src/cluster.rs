@@ -22,6 +22,7 @@ use crate::network::Network;
 use crate::node::{Client, Exit, Node, Settings};
 use crate::random::Random;
 use crate::scenario::Scenario;
+use crate::volume::SimVolume;
 use crate::wall_clocks::WallClocks;
 
 /// For a request to a node.
@@ -75,7 +76,7 @@ impl Cluster {
             let member = Member { cluster_id: CLUSTER_ID.into(), id, name, instance, addr };
             let drift_ppm = random.between(0, 2 * scenario.drift_ppm) as i64 - scenario.drift_ppm as i64;
             let fsync = Duration::from_micros(random.between(scenario.fsync_us[0], scenario.fsync_us[1]));
-            Node::new(member, founders.clone(), drift_ppm, fsync)
+            Node::new(member, founders.clone(), drift_ppm, fsync, scenario.volume_bytes)
         };
         let nodes = founders.iter().map(node).collect();
         let settings = Settings {
@@ -83,6 +84,7 @@ impl Cluster {
             invariants: invariants.clone(),
             snapshot_every: scenario.snapshot_every,
             cache_bytes: scenario.cache_bytes,
+            history_bytes: scenario.history_bytes,
             time_scale: scenario.time_scale,
             commits: (!scenario.services.is_empty()).then(|| commits.clone()),
             sites: founders.iter().map(|founder| founder.name.clone()).zip(scenario.sites.clone()).collect(),
@@ -124,6 +126,10 @@ impl Cluster {
 
     pub fn client(&self, node: usize) -> Option<Client> {
         self.nodes.borrow()[node].client()
+    }
+
+    pub fn volume(&self, node: usize) -> SimVolume {
+        self.nodes.borrow()[node].volume.clone()
     }
 
     pub fn with<T>(&self, node: usize, change: impl FnOnce(&mut Node) -> T) -> T {

@@ -57,7 +57,7 @@ pub enum Kind {
     SharedStall,
     /// A disk takes longer for each sync than that of a leader may.
     StalledDisk,
-    /// A disk is nearly full.
+    /// Another program takes most or all of the space of a volume, or its inodes, and later returns them.
     FullDisk,
 }
 
@@ -95,6 +95,20 @@ pub enum Trial {
     StalledSuccessor,
     /// One follower is down, the other has a slow disk, and the leader's disk is full. There is no election.
     NobodyFit,
+    /// Another program fills the leader's volume for five seconds, nearly and then wholly. The history stays.
+    LeaderFilled,
+    /// The same happens to all volumes at once.
+    AllFilled,
+    /// The leader cannot create files. The others take writes.
+    NoInodes,
+    /// A full follower lags by a few values while the leader restarts. It catches up from the log.
+    FullFollower,
+    /// Both followers become tight while a value is on its way to them. A delete gets through.
+    TightFollowers,
+    /// Clients fill equal volumes. No node stays paused, deletes get through, and values are accepted again.
+    FilledByClients,
+    /// The same holds if only the leader has more space.
+    LargerLeader,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

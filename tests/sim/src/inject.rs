@@ -14,6 +14,7 @@ use crate::faults::{Fault, Kind, Target};
 use crate::machine;
 use crate::network::Impairment;
 use crate::random::Random;
+use crate::volume::Pressure;
 
 /// For a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(10);
@@ -57,11 +58,7 @@ pub async fn inject(cluster: &Cluster, mut fault: Fault) {
         Kind::SlowDisk => slow_disk(cluster, node, fault.random.between(5, 100), lasts).await,
         Kind::StalledDisk => slow_disk(cluster, node, fault.random.between(600, 2_000), lasts).await,
         Kind::SharedStall => stall_all_disks(cluster, lasts, &mut fault.random).await,
-        Kind::FullDisk => {
-            cluster.with(node, |node| node.fill_disk(true));
-            sleep(lasts).await;
-            cluster.with(node, |node| node.fill_disk(false));
-        }
+        Kind::FullDisk => fill_volume(cluster, node, *fault.random.pick(&Pressure::ALL), lasts).await,
         Kind::FsyncFail => {
             cluster.expect_exit(node);
             cluster.with(node, |node| node.fail_fsync());
@@ -107,6 +104,15 @@ async fn slow_disk(cluster: &Cluster, node: usize, fsync_ms: u64, lasts: Duratio
     cluster.with(node, |node| node.slow_disk(Some(Duration::from_millis(fsync_ms))));
     sleep(lasts).await;
     cluster.with(node, |node| node.slow_disk(None));
+}
+
+async fn fill_volume(cluster: &Cluster, node: usize, pressure: Pressure, lasts: Duration) {
+    record(&format!("the volume of {} is short: {pressure:?}", cluster.name(node)));
+    let volume = cluster.volume(node);
+    volume.begin_pressure(pressure);
+    sleep(lasts).await;
+    // This also ends a concurrent shortage of the same volume.
+    volume.end_pressure();
 }
 
 pub async fn stall_all_disks(cluster: &Cluster, lasts: Duration, random: &mut Random) {

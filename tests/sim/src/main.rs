@@ -25,7 +25,9 @@ mod run;
 mod scenario;
 mod search;
 mod services;
+mod space_trials;
 mod trials;
+mod volume;
 mod wall_clocks;
 
 use std::future::Future;

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::future::{pending, Future};
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::LocalBoxFuture;
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot, watch};
 use vaultdb_actors::WorkerHandle;
+use vaultdb_consensus::api::{Committed, ProposeError};
 use vaultdb_consensus::identity::{InitialVoter, Member};
 use vaultdb_consensus::{
     Autopilot, Consensus, ConsensusConfig, HistoryOptions, LogPayload, NodeOptions, RaftOptions,
     ScrubOptions, Site, StartError, Stores, Timing,
 };
-use vaultdb_kv::disk::{DiskSettings, Volume};
 use vaultdb_kv::faults::FAULT_DURATION_MAX;
-use vaultdb_kv::{DiskBudget, FaultKind, Faults};
+use vaultdb_kv::{Command, DiskBudget, FaultKind, Faults};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::sim_disk::{Image, SimDisk};
 use vaultdb_storage::{DiskLog, LogOptions, Snapshot, StateMachine, StoreOptions};
@@ -29,6 +29,7 @@ use crate::events::{fail, record};
 use crate::invariants::Invariants;
 use crate::machine::{self, ProcessId};
 use crate::network::Network;
+use crate::volume::SimVolume;
 
 /// Small, so that a short run creates and deletes many segments.
 const SEGMENT_BYTES: usize = 64 << 10;
@@ -57,6 +58,7 @@ pub struct Settings {
     pub invariants: Arc<Invariants>,
     pub snapshot_every: u64,
     pub cache_bytes: usize,
+    pub history_bytes: u64,
     pub time_scale: u64,
     /// `None` in a scenario without services, whose nodes run no actors.
     pub commits: Option<Arc<Commits>>,
@@ -107,6 +109,25 @@ impl Client {
         F: Future<Output = T> + 'static,
     {
         self.call(|parts| work(parts.actors.expect("the scenario has services").worker.clone())).await
+    }
+
+    /// Proposes a command, or forwards it to the leader. `None` if the process ended before the response.
+    pub async fn write(
+        &self,
+        command: Arc<Command>,
+        limit: Duration,
+    ) -> Option<Result<Committed, ProposeError>> {
+        let work = async move |node: Consensus| {
+            let deadline = Instant::now() + limit;
+            let leadership = node.leadership();
+            let answers = match &leadership.leader {
+                Some(_) if leadership.is_local => node.propose(vec![command], Instant::now(), deadline).await,
+                Some(leader) => node.forward(leader.id, vec![command], deadline).await,
+                None => vec![Err(ProposeError::NotLeader)],
+            };
+            answers.into_iter().next()
+        };
+        self.ask(work).await.flatten()
     }
 
     /// Stops the actors and then consensus, as SIGTERM does.
@@ -164,13 +185,12 @@ pub struct Node {
     pub member: Member,
     pub founders: Vec<InitialVoter>,
     pub drift_ppm: i64,
+    pub volume: SimVolume,
     wall_error_ms: i64,
-    disk: SimDisk,
     /// The last snapshot on the disk. At a start the state is restored from it and the log.
     snapshot: Option<Snapshot>,
     fsync: Duration,
     faults: Arc<Faults>,
-    disk_budget: Arc<DiskBudget>,
     process: Option<Process>,
     /// Whether no process has used this disk yet.
     is_new: bool,
@@ -180,19 +200,23 @@ pub struct Node {
 
 impl Node {
     /// With an empty disk. `fsync`: its duration without faults.
-    pub fn new(member: Member, founders: Vec<InitialVoter>, drift_ppm: i64, fsync: Duration) -> Self {
-        let (disk, faults) = (SimDisk::default(), Arc::default());
+    pub fn new(
+        member: Member,
+        founders: Vec<InitialVoter>,
+        drift_ppm: i64,
+        fsync: Duration,
+        volume_bytes: u64,
+    ) -> Self {
         let (snapshot, process, is_new, is_lost) = (None, None, true, false);
         Self {
             member,
             founders,
             drift_ppm,
+            volume: SimVolume::new(volume_bytes),
             wall_error_ms: 0,
-            disk,
             snapshot,
             fsync,
-            faults,
-            disk_budget: Arc::default(),
+            faults: Arc::default(),
             process,
             is_new,
             is_lost,
@@ -222,7 +246,6 @@ impl Node {
         let (life, alive) = watch::channel(());
         let store = Arc::new(OnceLock::new());
         self.faults = Arc::default();
-        self.disk_budget = DiskBudget::new(self.member.name.clone(), Arc::default()).into();
         self.slow_disk(None);
         // The node that proposed the cluster starts the first election.
         let is_proposer = self.founders.first().is_some_and(|first| first.id == self.member.id);
@@ -231,10 +254,10 @@ impl Node {
             founding: std::mem::take(&mut self.is_new) && is_proposer,
             member: self.member.clone(),
             founders: self.founders.clone(),
-            disk: self.disk.clone(),
+            volume: self.volume.clone(),
             snapshot: self.snapshot.clone(),
             faults: self.faults.clone(),
-            disk_budget: self.disk_budget.clone(),
+            disk_budget: DiskBudget::new(self.member.name.clone(), Arc::default()).into(),
             settings: settings.clone(),
             store: store.clone(),
         };
@@ -251,27 +274,31 @@ impl Node {
             self.snapshot = store.current_snapshot();
         }
         let image = match power_cut {
-            Some(keep) => self.disk.crash(|_, _| keep()),
-            None => self.disk.image(),
+            Some(keep) => self.volume.log().crash(|_, _| keep()),
+            None => self.volume.log().image(),
         };
-        self.disk = SimDisk::with(&image);
+        self.volume.set_log(&image);
         network.crash(self.addr());
         record(&format!("{} is killed", self.member.name));
     }
 
     /// The snapshot is that of the last process that has ended.
     pub fn copy_disk(&self) -> DiskCopy {
-        DiskCopy { log: self.disk.image(), snapshot: self.snapshot.clone() }
+        DiskCopy { log: self.volume.log().image(), snapshot: self.snapshot.clone() }
     }
 
     /// No process may run.
     pub fn set_disk(&mut self, DiskCopy { log, snapshot }: DiskCopy) {
-        (self.disk, self.snapshot) = (SimDisk::with(&log), snapshot);
+        self.volume.set_log(&log);
+        self.snapshot = snapshot;
     }
 
     pub fn log_opens(&self) -> bool {
-        DiskLog::<LogPayload>::open_simulated(SimDisk::with(&self.disk.image()), log_options(&self.member))
-            .is_ok()
+        DiskLog::<LogPayload>::open_simulated(
+            SimDisk::with(&self.volume.log().image()),
+            log_options(&self.member),
+        )
+        .is_ok()
     }
 
     pub fn lose_disk(&mut self) {
@@ -281,19 +308,13 @@ impl Node {
     /// Gives the node an empty disk and a new identity with the same name.
     pub fn replace(&mut self, member: Member) {
         (self.member, self.founders) = (member, Vec::new());
-        (self.disk, self.snapshot, self.is_new, self.is_lost) = (SimDisk::default(), None, true, false);
+        (self.snapshot, self.is_new, self.is_lost) = (None, true, false);
+        self.volume = SimVolume::new(self.volume.total_bytes());
     }
 
     /// Sets the duration of an fsync; `None`: the normal one.
     pub fn slow_disk(&self, fsync: Option<Duration>) {
-        self.disk.set_sync_time(fsync.unwrap_or(self.fsync));
-    }
-
-    /// Lasts until the process ends.
-    pub fn fill_disk(&self, is_full: bool) {
-        let free_bytes = if is_full { 1 << 30 } else { 1 << 39 };
-        let settings = DiskSettings { free_bytes_min: 2 << 30, ballast_bytes: 0, quota_bytes: None };
-        self.disk_budget.measure(&settings, Volume { total_bytes: 1 << 40, free_bytes, ..Volume::default() });
+        self.volume.log().set_sync_time(fsync.unwrap_or(self.fsync));
     }
 
     pub fn set_wall_error(&mut self, ahead_ms: i64) {
@@ -312,7 +333,7 @@ struct Start {
     founding: bool,
     member: Member,
     founders: Vec<InitialVoter>,
-    disk: SimDisk,
+    volume: SimVolume,
     snapshot: Option<Snapshot>,
     faults: Arc<Faults>,
     disk_budget: Arc<DiskBudget>,
@@ -343,13 +364,17 @@ impl Start {
         let exit = move |reason| drop(exits.send(Exit { process, reason }));
         let (member, time_scale) = (self.member.clone(), self.settings.time_scale);
         let has_actors = self.settings.commits.is_some();
+        let disk_budget = self.disk_budget.clone();
+        self.volume.watch(disk_budget.clone(), slot.clone());
+        self.volume.wait_for_space();
         let node = match self.consensus() {
             Ok(node) => node,
             Err(e) => return exit(format!("it cannot start: {e}")),
         };
         slot.get_or_init(|| node.store());
         let work = async move {
-            let actors = has_actors.then(|| Rc::new(Actors::start(&member, node.clone(), time_scale)));
+            let actors =
+                has_actors.then(|| Rc::new(Actors::start(&member, node.clone(), disk_budget, time_scale)));
             let parts = Parts { consensus: node.clone(), actors };
             let mut ended = std::pin::pin!(async {
                 tokio::select! {
@@ -372,13 +397,17 @@ impl Start {
     }
 
     fn consensus(self) -> Result<Consensus, StartError> {
-        let Start { founding, member, founders, disk, snapshot, faults, disk_budget, settings, .. } = self;
+        let Start { founding, member, founders, volume, snapshot, faults, disk_budget, settings, .. } = self;
         let Settings { network, invariants, snapshot_every, cache_bytes, time_scale, commits, .. } = settings;
         let site = settings.sites.get(&member.name).cloned().unwrap_or_default();
-        let log = LogOptions { faults: faults.clone(), ..log_options(&member) };
-        let store = StoreOptions { cache_bytes, ..StoreOptions::default() };
-        let opened =
-            CheckedLog::new(member.id, DiskLog::open_simulated(disk, log.clone())?, invariants, commits);
+        let log = LogOptions { faults: faults.clone(), disk: disk_budget.clone(), ..log_options(&member) };
+        let store = StoreOptions { cache_bytes, disk: disk_budget.clone(), ..StoreOptions::default() };
+        let opened = CheckedLog::new(
+            member.id,
+            DiskLog::open_simulated(volume.log(), log.clone())?,
+            invariants,
+            commits,
+        );
         let state = StateMachine::in_memory(store.clone());
         if let Some(snapshot) = snapshot {
             state.install_snapshot(&snapshot)?;
@@ -397,8 +426,7 @@ impl Start {
                 ..Autopilot::default()
             },
             priority_delay_ms: PRIORITY_DELAY.as_millis() as u64 * time_scale,
-            // Small, so that compactions happen and the frequent snapshots stay cheap.
-            history: HistoryOptions { bytes_max: 64 << 10, ..HistoryOptions::default() },
+            history: HistoryOptions { bytes_max: settings.history_bytes, ..HistoryOptions::default() },
             ..default_raft_options()
         };
         Consensus::start(ConsensusConfig {

@@ -44,6 +44,10 @@ pub struct Scenario {
     /// Number of log entries between two snapshots.
     pub snapshot_every: u64,
     pub cache_bytes: usize,
+    /// The history is compacted when it is larger than half of this.
+    pub history_bytes: u64,
+    /// The size of each node's volume.
+    pub volume_bytes: u64,
     /// Time between the starts of two nodes.
     pub start_gap_ms: [u64; 2],
     pub fsync_us: [u64; 2],
@@ -79,6 +83,9 @@ impl Default for Scenario {
             snapshot_every: 500,
             // Room for a few small keys only, so that runs with many clients have cache misses.
             cache_bytes: 1_500,
+            // Small, so that compactions happen and the frequent snapshots stay cheap.
+            history_bytes: 64 << 10,
+            volume_bytes: 1 << 40,
             start_gap_ms: [0, 0],
             fsync_us: [300, 3_000],
             delay_us: [100, 2_000],
@@ -125,6 +132,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "services",
     "slow_disks",
     "snapshots",
+    "space",
     "stalls",
     "transactions",
     "unfit",

@@ -15,6 +15,8 @@ use crate::inject::{stall, stall_all_disks};
 use crate::network::Impairment;
 use crate::node::{LOG_QUEUE_BYTES, PRIORITY_DELAY};
 use crate::random::Random;
+use crate::space_trials::SpaceTrials;
+use crate::volume::Pressure;
 
 const POLL: Duration = Duration::from_millis(100);
 /// Until a leader takes writes after a fault, and until a tiebreaker has handed over.
@@ -50,6 +52,7 @@ pub struct Trials<'a> {
 impl Trials<'_> {
     /// Begins and ends with a leader of the highest priority.
     pub async fn run(&self, trials: &[Trial], mut random: Random) {
+        let mut space = SpaceTrials::new(self.cluster, Random::new(random.clone().next(), "space"));
         for trial in trials {
             self.wait_for_preferred().await;
             record(&format!("trial {trial:?}"));
@@ -69,6 +72,13 @@ impl Trials<'_> {
                 Trial::HungAmongSlow => self.hang_among_slow_disks().await,
                 Trial::LossyAmongSlow => self.lose_packets_among_slow_disks().await,
                 Trial::NobodyFit => self.impair_all_differently().await,
+                Trial::LeaderFilled => space.fill_leader().await,
+                Trial::AllFilled => space.fill_all().await,
+                Trial::NoInodes => space.take_inodes_of_leader().await,
+                Trial::FullFollower => space.restart_leader_beside_full_follower().await,
+                Trial::TightFollowers => space.tighten_followers().await,
+                Trial::FilledByClients => space.fill_equal_volumes().await,
+                Trial::LargerLeader => space.fill_beside_larger_leader().await,
             }
         }
         self.wait_for_preferred().await;
@@ -264,12 +274,12 @@ impl Trials<'_> {
         let [slow, down] = self.others(&[full])[..] else { fail("this trial needs three nodes") };
         cluster.kill(down, None);
         cluster.with(slow, |node| node.slow_disk(Some(SLOW_FSYNC)));
-        cluster.with(full, |node| node.fill_disk(true));
+        cluster.volume(full).begin_pressure(Pressure::Tight);
         self.expect_no_election(4 * WATCHED, "no voter is fit to lead").await;
         cluster.start(down);
         self.wait_for_leader(&[down], 3 * FAILOVER_MAX, "without a fault").await;
         cluster.with(slow, |node| node.slow_disk(None));
-        cluster.with(full, |node| node.fill_disk(false));
+        cluster.volume(full).end_pressure();
     }
 
     async fn set_follower_back(&self) {

@@ -51,7 +51,7 @@ pub fn run(node: u16, directory: &Path) {
 async fn serve(node: u16, directory: &Path) -> Result<(), Box<dyn Error>> {
     let InitialVoter { id, name, instance, addr } = founder(node);
     let member = Member { cluster_id: "simulated".into(), id, name, instance, addr };
-    let actors = Actors::start(&member, start_consensus(member.clone(), directory)?, 1);
+    let actors = Actors::start(&member, start_consensus(member.clone(), directory)?, Arc::default(), 1);
     let (handle, edge) = (actors.system.handle(), Edge::start(&member.name, &EdgeOptions::default())?);
     let web = WebOptions::new(member.name);
     let ports = vec![(TcpListener::bind(etcd_address(node))?, Port::default())];
