@@ -17,7 +17,7 @@ use openraft::raft::{
 use openraft::RaftState;
 use tokio::sync::oneshot;
 use vaultdb_kv::disk::snapshot_cost;
-use vaultdb_kv::NodeId;
+use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::LogId;
 
@@ -240,6 +240,9 @@ impl Running {
 
     /// A follower takes all entries or none, whatever they contain.
     fn has_space_for(&self, append: &Append) -> bool {
+        if failpoint::is_on("tight-follower-refuses") && !self.context.disk_budget.plan().is_open() {
+            return false;
+        }
         let mut unapplied_bytes = 0;
         // A follower that catches up can log much faster than it applies. Uncommitted entries may need this append to be applied at all.
         if let Some(prev) = append.prev.filter(|_| append.prev < append.leader_commit) {

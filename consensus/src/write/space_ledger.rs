@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vaultdb_kv::disk::majority::{Obstacle, SpaceReport, Voter, Voters};
-use vaultdb_kv::{DiskPlan, DiskState, NodeId, Revision, Shortage};
+use vaultdb_kv::{failpoint, DiskPlan, DiskState, NodeId, Revision, Shortage};
 
 use crate::context::Context;
 
@@ -148,8 +148,10 @@ impl SpaceLedger {
         let reported = self.reported(&account, self.context.disk_budget.plan());
         let voters = self.voters(&reported);
         let are_values_refused = voters.refuse_values(1).is_some();
+        let follows_leader =
+            failpoint::is_on("history-follows-leader") && reported[0].report.value_bytes == 0;
         HistorySpace {
-            bytes_max: voters.history_bytes(),
+            bytes_max: if follows_leader { 0 } else { voters.history_bytes() },
             deleted_from: account.deleted_from.filter(|_| are_values_refused),
         }
     }
@@ -174,6 +176,9 @@ impl SpaceLedger {
     }
 
     pub(super) fn note_report(&self, voter: NodeId, report: SpaceReport) {
+        if failpoint::is_on("space-reports-ignored") {
+            return;
+        }
         self.account.lock().reports.insert(voter, report);
     }
 

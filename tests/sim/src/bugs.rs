@@ -48,6 +48,9 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("stalled-leader-stays", "gray", "a leader whose large messages are lost stays"),
     ("uncallable-leader-stays", "gray", "a leader that nobody can call stays"),
     ("resignation-untested", "gray", "a leader blames its network for slow disks"),
+    ("history-follows-leader", "space", "the history is discarded as soon as the leader's own disk is tight"),
+    ("tight-follower-refuses", "space", "a tight follower refuses a value, and so the deletes after it"),
+    ("space-reports-ignored", "space", "a leader admits values by its own disk alone"),
 ];
 
 /// Plants every bug, or only one, and runs seeds until it is found.
