@@ -49,7 +49,12 @@ pub(crate) fn remove(
 /// What removing the events from a revision on would free. Counting ends above `bytes_max`.
 pub(crate) fn freed_bytes(reader: &Reader, from: Revision, bytes_max: u64) -> Result<u64, ReadFailure> {
     let mut bytes = 0;
+    let mut lookup = reader.lookup()?;
     reader.engine()?.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
+        // The replaced value is in an earlier event, which the same compaction removes.
+        if matches!(event.previous, Previous::At(target) if target.revision < from) {
+            bytes += lookup.previous(event)?.map_or(0, |replaced| replaced.value.inline_len() as u64);
+        }
         bytes += event.inline_bytes() as u64 + replaced_value(event).map_or(0, |(_, bytes)| u64::from(bytes));
         Ok(bytes <= bytes_max)
     })?;

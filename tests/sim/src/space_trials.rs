@@ -149,33 +149,37 @@ impl<'a> SpaceTrials<'a> {
     }
 
     pub async fn fill_equal_volumes(&mut self) {
-        self.fill_by_clients(&self.all()).await;
+        self.take_most_room(&self.all()).await;
+        // A running node would expect the space back for a minute. For a new process, the volume is simply small.
+        for node in self.all() {
+            self.cluster.kill(node, None);
+            self.cluster.start(node);
+        }
+        self.fill_and_empty().await;
     }
 
+    /// The followers still expect their space back, so only the deletes are a reason to discard history.
     pub async fn fill_beside_larger_leader(&mut self) {
         let leader = self.leader().await;
-        self.fill_by_clients(&self.others(leader)).await;
+        self.take_most_room(&self.others(leader)).await;
+        self.fill_and_empty().await;
     }
 
-    /// Makes the volumes of the nodes `small` equally small, fills them, and empties them again.
-    async fn fill_by_clients(&mut self, small: &[usize]) {
-        let cluster = self.cluster;
+    /// Takes the same amount from each of these volumes, so that [`ROOM_BYTES`] are left on the fullest.
+    async fn take_most_room(&self, nodes: &[usize]) {
         sleep(MEASURED).await;
-        let room_bytes = small.iter().map(|node| cluster.volume(*node).budget().plan().room_bytes).min();
-        let surplus_bytes = room_bytes.expect("some volume is small").saturating_sub(ROOM_BYTES);
-        for node in small {
-            cluster.volume(*node).take(surplus_bytes);
-            // A running node would expect the space back for a minute. For a new process, the volume is simply small.
-            cluster.kill(*node, None);
-            cluster.start(*node);
-        }
-        sleep(MEASURED).await;
+        let room_bytes = nodes.iter().map(|node| self.cluster.volume(*node).budget().plan().room_bytes).min();
+        let surplus_bytes = room_bytes.expect("there are nodes").saturating_sub(ROOM_BYTES);
+        nodes.iter().for_each(|node| self.cluster.volume(*node).take(surplus_bytes));
+    }
 
+    async fn fill_and_empty(&mut self) {
+        sleep(MEASURED).await;
         let keys = self.write_until_refused().await;
         record(&format!("values are refused after {keys} keys"));
         self.wait_for_all("values are refused", DiskState::Tight).await;
         for number in 0..keys {
-            self.expect_write(delete(number), WRITE_MAX, "only the cluster's own data fills it").await;
+            self.expect_write(delete(number), WRITE_MAX, "no node is paused").await;
         }
         self.expect_write(put(0), RECOVERY_MAX, "all keys are deleted").await;
         self.recover().await;
