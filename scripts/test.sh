@@ -9,10 +9,10 @@ cd "$(dirname "$0")/.."
 # Each line has the kind of a step, its name, a timeout in minutes and a command. lib/steps.sh explains the kinds.
 
 tier_test() {
-    always    build            60 with_tests_except 'cluster|start_model' cargo test --locked --no-run
+    always    build            60 with_tests_except 'cluster|start_model|disk_model' cargo test --locked --no-run
     # Most tests wait for much of their time. Those of storage compute, so they get a lower priority and fill the gaps.
     beside    storage          20 nice -n 5 cargo test --locked --test storage
-    beside    crates           12 with_tests_except 'cluster|start_model|cluster_core|storage|etcd_port|http' cargo_test
+    beside    crates           12 with_tests_except 'cluster|start_model|disk_model|cluster_core|storage|etcd_port|http' cargo_test
     waiting   ports             8 cargo_test --test etcd_port --test http
     waiting   cluster-core     20 cargo_test --test cluster_core core::
 }
@@ -30,6 +30,7 @@ tier_test_more() {
     waiting   unit             15 cargo_test --workspace --lib --bins
     waiting   doc-tests        10 cargo_test --doc
     waiting   start-model      10 cargo_test --test start_model
+    waiting   disk-model       10 cargo_test --test disk_model
     waiting   simulator        20 scripts/simulate.sh --fixed
     # Clippy locks the development build. It waits for `cost`, so it does not delay the start of `cluster`.
     computing clippy           60 cargo clippy --workspace --all-targets --locked -- -D warnings

@@ -56,7 +56,7 @@ impl SpaceAdmission {
         }
     }
 
-    /// Waits while the batch fits only once the writes in flight are measured, or once a paused leader has a successor.
+    /// Waits for the reports of a majority, for the measurement of the writes in flight, or for the successor of a paused leader.
     async fn reserve(
         &self,
         commands: &[SharedCommand],
@@ -77,9 +77,11 @@ impl SpaceAdmission {
             }
             None
         };
-        let expired =
-            |_| self.context.disk_budget.pause().map_or(ProposeError::Overloaded, ProposeError::OutOfSpace);
-        timeout_at(deadline.into(), reserve).await.map_err(expired)
+        timeout_at(deadline.into(), reserve).await.map_err(|_| match self.context.disk_budget.pause() {
+            Some(shortage) => ProposeError::OutOfSpace(shortage),
+            None if self.ledger.has_majority() => ProposeError::Overloaded,
+            None => ProposeError::NotLeader,
+        })
     }
 
     async fn cost(&self, command: &SharedCommand) -> Cost {

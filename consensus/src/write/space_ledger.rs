@@ -39,9 +39,7 @@ struct Account {
     admitted_bytes: u64,
     /// The part of `admitted_bytes` whose proposals have ended. Those writes are in the log, or never will be.
     settled_bytes: u64,
-    /// The part that was settled before this term.
-    inherited_bytes: u64,
-    /// The part that each voter's measurement includes.
+    /// The part that each voter's measurement includes. A voter is missing until it has applied the entries of earlier terms.
     measured_bytes: BTreeMap<NodeId, u64>,
     /// The other voters that have responded to the last question.
     reports: BTreeMap<NodeId, SpaceReport>,
@@ -112,16 +110,17 @@ impl SpaceLedger {
             total_bytes += cost.value_bytes + cost.key_delete_bytes + cost.range_delete_bytes;
         }
 
-        // The majority has space, so one of its nodes is about to take over.
-        if total_bytes > 0 && own.state == DiskState::Paused {
-            return None;
-        }
-        let must_wait = value_bytes > 0 && !voters.fit_beside_those_in_flight(value_bytes);
+        let fits = value_bytes == 0 || voters.fit_beside_those_in_flight(value_bytes);
+        let lacks_reports = match refusals.is_empty() {
+            true => total_bytes > 0 && !voters.have_majority(),
+            false => !voters.have_majority() || self.awaits_first_report(&account),
+        };
         // Equal disks fill together, so the others may have become tight since they reported.
-        if must_wait || (value_bytes > 0 && !own.is_open()) {
+        if !fits || lacks_reports || (value_bytes > 0 && !own.is_open()) {
             self.outdated.notify_one();
         }
-        if must_wait {
+        // If the leader is paused although the majority has space, another node is about to take over.
+        if !fits || lacks_reports || (total_bytes > 0 && own.state == DiskState::Paused) {
             return None;
         }
 
@@ -156,18 +155,22 @@ impl SpaceLedger {
         }
     }
 
+    pub fn has_majority(&self) -> bool {
+        let reported = self.reported(&self.account.lock(), self.context.disk_budget.plan());
+        self.voters(&reported).have_majority()
+    }
+
     /// Forgets what an earlier term has learned.
     pub(super) fn reset(&self) {
         let mut account = self.account.lock();
         let Account { admitted_bytes, settled_bytes, .. } = *account;
-        *account =
-            Account { admitted_bytes, settled_bytes, inherited_bytes: settled_bytes, ..Account::default() };
+        *account = Account { admitted_bytes, settled_bytes, ..Account::default() };
     }
 
     /// Returns the total cost of the writes that are in the log by now, unless this voter's measurement already includes all of them.
     pub(super) fn unmeasured_total(&self, voter: NodeId) -> Option<u64> {
         let account = self.account.lock();
-        (account.measured_by(voter) < account.settled_bytes).then_some(account.settled_bytes)
+        (account.measured_bytes.get(&voter) != Some(&account.settled_bytes)).then_some(account.settled_bytes)
     }
 
     /// Notes that a voter has measured its disk after it had applied the writes of this total cost.
@@ -186,13 +189,17 @@ impl SpaceLedger {
         self.account.lock().reports.retain(|voter, _| keeps(*voter));
     }
 
+    /// Such a voter may have the space that the others lack.
+    fn awaits_first_report(&self, account: &Account) -> bool {
+        let is_awaited =
+            |id: &NodeId| !account.reports.contains_key(id) && self.context.peers.is_reachable(*id);
+        self.context.other_voters().iter().any(is_awaited)
+    }
+
     /// The leader comes first, and the others follow in the order of [`Account::reports`].
     fn reported(&self, account: &Account, own: DiskPlan) -> Vec<Voter> {
         let others = account.reports.iter().map(|(id, report)| (*id, *report));
-        let voter = |(id, report)| Voter {
-            report,
-            in_flight_bytes: account.admitted_bytes - account.measured_by(id),
-        };
+        let voter = |(id, report)| Voter { report, in_flight_bytes: account.in_flight_bytes(id) };
         std::iter::once((self.context.me.id, own.into())).chain(others).map(voter).collect()
     }
 
@@ -208,7 +215,7 @@ impl SpaceLedger {
 }
 
 impl Account {
-    fn measured_by(&self, voter: NodeId) -> u64 {
-        self.measured_bytes.get(&voter).copied().unwrap_or(self.inherited_bytes)
+    fn in_flight_bytes(&self, voter: NodeId) -> u64 {
+        self.measured_bytes.get(&voter).map_or(u64::MAX, |measured| self.admitted_bytes - measured)
     }
 }

@@ -2,10 +2,12 @@
 //!
 //! The responses also carry the health of the voters, by which the leader orders its successors.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use futures::FutureExt;
 use tokio::time::{sleep, timeout};
 use vaultdb_kv::disk::majority::SpaceReport;
 use vaultdb_kv::{version, NodeId};
@@ -22,7 +24,8 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 const MEASUREMENT_POLL: Duration = Duration::from_millis(5);
 /// A voter that has not applied the entries and measured its disk by then responds with the plan that it has.
 const MEASURE_MAX: Duration = Duration::from_millis(300);
-const RESPONSE_MS_MAX: u64 = 1_000;
+/// A voter that takes this many election timeouts longer than that is of no use to a majority.
+const RESPONSE_TIMEOUTS_MAX: u32 = 2;
 
 /// Runs for as long as consensus does.
 pub async fn gather_reports(
@@ -42,17 +45,32 @@ pub async fn gather_reports(
     }
 }
 
+/// Each voter has one question at a time, so a silent one delays no other.
 async fn ask_regularly(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLedger) {
+    let mut asked = BTreeSet::new();
+    let mut questions = FuturesUnordered::new();
     loop {
         let mut voters = context.other_voters();
         voters.retain(|id| context.peers.is_reachable(*id));
         ledger.retain_reports(|id| voters.contains(&id));
         voters.push(context.me.id);
-        join_all(voters.into_iter().map(|id| ask(context, log, ledger, id))).await;
-        tokio::select! {
-            biased;
-            () = context.tick(ASK_INTERVAL) => {}
-            () = ledger.outdated.notified() => sleep(MEASUREMENT_POLL).await,
+        for id in voters {
+            if asked.insert(id) {
+                questions.push(ask(context, log, ledger, id).map(move |()| id));
+            }
+        }
+
+        let mut tick = std::pin::pin!(context.tick(ASK_INTERVAL));
+        let mut outdated = std::pin::pin!(ledger.outdated.notified().then(|()| sleep(MEASUREMENT_POLL)));
+        loop {
+            tokio::select! {
+                            biased;
+                            Some(id) = questions.next() => {
+             asked.remove(&id);
+            }
+                            () = &mut tick => break,
+                            () = &mut outdated => break,
+                        }
         }
     }
 }
@@ -79,7 +97,11 @@ async fn ask(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLe
 
 async fn ask_peer(context: &Context, voter: NodeId, measure_after: Option<u64>) -> Option<SpaceStatus> {
     if context.store.cluster_version() >= version::SPACE_REPORTS {
-        return match context.call_peer(voter, Request::GetSpace { measure_after }, RESPONSE_MS_MAX).await? {
+        let limit = MEASURE_MAX + context.timing.election_timeout_max() * RESPONSE_TIMEOUTS_MAX;
+        return match context
+            .call_peer(voter, Request::GetSpace { measure_after }, limit.as_millis() as u64)
+            .await?
+        {
             Response::Space(status) => Some(*status),
             _ => None,
         };

@@ -29,7 +29,7 @@ impl From<DiskPlan> for SpaceReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voter {
     pub report: SpaceReport,
-    /// The cost of the admitted writes that the report may not include.
+    /// The cost of the admitted writes that the report may not include. It is `u64::MAX` if that is unknown.
     pub in_flight_bytes: u64,
 }
 
@@ -52,6 +52,11 @@ pub struct Obstacle {
 }
 
 impl Voters<'_> {
+    /// Until a majority has reported, a write can be neither admitted nor refused.
+    pub fn have_majority(&self) -> bool {
+        self.reported.len() >= majority(self.count)
+    }
+
     /// Returns why values of this cost must be refused.
     pub fn refuse_values(&self, cost_bytes: u64) -> Option<Obstacle> {
         let obstacle = self.obstacle(|voter| cost_bytes.saturating_sub(voter.report.value_bytes))?;
@@ -81,9 +86,7 @@ impl Voters<'_> {
 
     /// Returns the first voter that misses space, unless enough others miss none.
     fn obstacle(&self, missing_bytes: impl Fn(&Voter) -> u64) -> Option<Obstacle> {
-        // If too few voters respond, space is not what the write lacks. It then ends like any write without a majority.
-        let needed = majority(self.count).min(self.reported.len());
-        if self.reported.iter().filter(|voter| missing_bytes(voter) == 0).count() >= needed {
+        if self.reported.iter().filter(|voter| missing_bytes(voter) == 0).count() >= majority(self.count) {
             return None;
         }
         let (position, voter) =
@@ -119,7 +122,7 @@ mod tests {
         assert_eq!(obstacle(3, &[0, 10, 10]), None, "the leader is only one of the voters");
         assert_eq!(obstacle(3, &[10, 9, 0]), Some(1));
         assert_eq!(obstacle(3, &[10, 0]), Some(1), "the third one is down");
-        assert_eq!(obstacle(3, &[10]), None, "space is not what is missing");
+        assert!(!Voters { reported: &[voter(10)], count: 3 }.have_majority());
         assert_eq!(obstacle(4, &[10, 10, 0, 0]), Some(2));
         assert_eq!(obstacle(1, &[0]), Some(0));
     }
