@@ -161,6 +161,7 @@ fn status() {
             "agreement":{"compared_index":117,"diverged":[{"peer":"node\"1","index":96,"is_minority":true}]}},
         "store": {"revision":2,"oldest_revision":1,"keys_estimate":3,"disk_bytes":4096,"cache":{"entries":1,"bytes":2,"hits":3,"misses":4}},
         "memory": {"budget_bytes":0,"source":"machine"},
+        "disk": null,
         "zones": [],
         "follow": {"phase":"none","source":[],"revision":2,"source_revision":null,"lag_revisions":null,"lag_seconds":null,
             "copied_keys":null,"source_keys":null,"compared":false,"problem":null},
