@@ -18,6 +18,7 @@ mod cluster_settings;
 mod commands;
 mod continuous_backup;
 mod data_dir_lock;
+mod disk_wait;
 mod escape;
 mod etcd_layout;
 mod etcd_mode;

@@ -23,11 +23,11 @@ use vaultdb_consensus::bootstrap::{
 use vaultdb_consensus::{Consensus, ShutdownReason};
 use vaultdb_kv::etcd_member::EtcdMember;
 use vaultdb_kv::NodeMode;
-use vaultdb_storage::is_disk_full;
 
 use crate::cluster_settings::local_settings;
 use crate::continuous_backup::ContinuousBackup;
-use crate::data_dir_lock::{DataDirLock, LockError};
+use crate::data_dir_lock::DataDirLock;
+use crate::disk_wait::until_space;
 use crate::etcd_mode::{refuse_directory_of_etcd, EtcdSetup};
 use crate::failure::Failure;
 use crate::logging::start_logging;
@@ -44,7 +44,6 @@ use crate::stderr_queue;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
 /// A removed node may still have to answer the request that has removed it.
 const REMOVED_ANSWER_TIME: Duration = Duration::from_millis(200);
-const SPACE_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until a signal or a failure. The process must end then: the data directory stays locked.
 pub fn run(restorer: Option<Arc<dyn Restorer>>, config: Config) -> Result<(), Failure> {
@@ -79,9 +78,10 @@ pub fn run_prepared(
     let memory = Memory::of(&config)?;
     let shares = &memory.shares;
     let settings = local_settings(&config)?;
+    let runtime = rt::System::new();
     let lock = match config.inmem {
         true => None,
-        false => Some(lock_data_dir(&mut config.data_dir)?),
+        false => Some(runtime.block_on(until_space(|| DataDirLock::pin(&mut config.data_dir)))?),
     };
     let mode = match config.mode {
         NodeMode::Etcd => Mode::Plain,
@@ -89,7 +89,6 @@ pub fn run_prepared(
     };
     let listeners = Listeners::bind(&config, etcd)?;
     shares.socket_buffer_bytes.into_iter().for_each(|bytes| listeners.limit_buffers(bytes));
-    let runtime = rt::System::new();
     let setup = NodeSetup { config: &config, memory: &memory, security: None, etcd };
     let mut serving = Box::pin(serve(setup, mode, settings, restorer, listeners));
     let result = runtime.block_on(async {
@@ -103,17 +102,6 @@ pub fn run_prepared(
     // process ends they may use the data directory, so it stays locked.
     std::mem::forget((serving, runtime, lock));
     result
-}
-
-/// A new directory takes space, too. The node waits for it, as it does in the rest of its start.
-fn lock_data_dir(data_dir: &mut PathBuf) -> Result<DataDirLock, LockError> {
-    loop {
-        match DataDirLock::pin(data_dir) {
-            Err(error) if is_disk_full(&error) => log::warn!("waiting for disk space: {error}"),
-            locked => return locked,
-        }
-        std::thread::sleep(SPACE_RETRY);
-    }
 }
 
 /// Many systems allow a process few open files until it asks for more, and each connection takes one.

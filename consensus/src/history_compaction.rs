@@ -148,7 +148,9 @@ impl Limits {
         let freed_from = if has_no_room { Some(oldest) } else { self.space.deleted_from };
         if let Some(from) = freed_from {
             if history.holds_more(from.max(oldest), SHARE_BYTES_MIN)? {
-                return Ok(current + u64::from(history.holds_more(current, SHARE_BYTES_MIN)?));
+                // A compaction keeps the events of its own revision. If those are large, an empty revision must follow them.
+                let is_last_large = history.holds_more(current, SHARE_BYTES_MIN)?;
+                return Ok(if is_last_large { current + 1 } else { current });
             }
         }
         by_size(history, self.space.bytes_max)

@@ -92,6 +92,10 @@ pub async fn compact_log(
         if is_wasteful && !transfers.need_files() {
             context.store.release_snapshot();
         }
+        // The files of an interrupted transfer would keep the space of deleted keys.
+        if !disk.is_open() {
+            transfers.forget_interrupted();
+        }
         if is_outdated || lacks_files || unsaved_bytes >= since_last_bytes {
             // Ignored while one is being built. An error means that consensus has stopped, which is reported elsewhere.
             drop(context.raft.trigger().snapshot().await);

@@ -7,6 +7,7 @@ use vaultdb_consensus::wal_dir;
 use vaultdb_kv::{ClusterSecret, ClusterSecrets, JoinToken};
 use vaultdb_storage::{LogOptions, StoreOptions};
 
+use crate::disk_wait::until_space;
 use crate::failure::Failure;
 use crate::security::cluster_secret::{fetch, is_used_by_a_member, load, store, Loaded};
 use crate::security::directory_age::{predates_security, record_age};
@@ -63,7 +64,8 @@ impl Mode {
             return Ok(None);
         }
         let secrets = self.find_secrets(config).await?;
-        keep_secrets(config, secrets.as_ref()).map(|()| secrets)
+        until_space(|| keep_secrets(config, secrets.as_ref())).await?;
+        Ok(secrets)
     }
 
     /// Like [`Mode::obtain_secrets`], but leaves the data directory alone: [`keep_secrets`] must follow.

@@ -11,6 +11,7 @@ use vaultdb_storage::write_atomic;
 use vaultdb_tls::{Certificates, ClientTrust};
 use vaultdb_web::WebSecurity;
 
+use crate::disk_wait::until_space;
 use crate::failure::Failure;
 use crate::security::directory_age::AUTHORITY_FILE;
 use crate::security::mode::{is_member, Mode};
@@ -47,9 +48,11 @@ impl Security {
             Certificates::new(&secrets, &hosts(config), own_certificate(config)).map_err(Failure::usage)?;
         let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref()).map_err(Failure::usage)?;
         let client_certificates = CertificateRules::optional(trust, config.client_cert_grants);
-        if authority_file.is_some() {
-            write_atomic(&config.data_dir, AUTHORITY_FILE, certificates.authority_pem().as_bytes())
-                .map_err(Failure::other)?;
+        let authority = certificates.authority_pem();
+        // A file that is up to date stays, so that the node also starts on a full disk.
+        if authority_file.is_some_and(|file| fs::read(file).ok().as_deref() != Some(authority.as_bytes())) {
+            let write = || write_atomic(&config.data_dir, AUTHORITY_FILE, authority.as_bytes());
+            until_space(write).await.map_err(Failure::other)?;
         }
         let cluster_secrets = Arc::new(secrets);
         Ok(Some(Self {

@@ -51,11 +51,12 @@ fn free_up(
     store.release_snapshot();
     let free_bytes = free_soon()?;
     let missing = snapshot_cost(bytes).saturating_sub(free_bytes);
+    let is_first_offer = disk.snapshot_missing() == 0;
     match disk.plan().room_for_snapshot(bytes, free_bytes, store.vacatable_bytes()?) {
         SnapshotRoom::BesideState => Ok(0),
         SnapshotRoom::Missing { bytes } => Ok(bytes),
         // Leadership often moves among nearly full disks, and the next leader may still have the log. So the first offer is refused.
-        SnapshotRoom::InPlaceOfState if disk.snapshot_missing() == 0 => Ok(missing),
+        SnapshotRoom::InPlaceOfState if is_first_offer => Ok(missing),
         SnapshotRoom::InPlaceOfState => {
             // This question comes last, because another leader may have sent the missing entries meanwhile.
             let Some(index) = may_vacate_for() else { return Ok(missing) };

@@ -157,6 +157,11 @@ impl Transfers {
         usable.max_by_key(|sent| sent.index).and_then(|sent| sent.snapshot.clone())
     }
 
+    /// Releases the files of interrupted transfers, which then begin anew.
+    pub fn forget_interrupted(&self) {
+        self.sent.lock().retain(|sent| sent.snapshot.is_none());
+    }
+
     /// Indexes of snapshots whose receivers will soon need the log entries after them.
     pub fn awaited(&self) -> Vec<u64> {
         let mut indexes: Vec<u64> = self.recently_sent().iter().map(|sent| sent.index).collect();
@@ -315,6 +320,11 @@ mod tests {
         transfers.begin_send(1, "a".into(), &first).complete();
         assert!(transfers.interrupted(5).is_none());
         assert_eq!(transfers.totals().sent_bytes, 5);
+
+        drop(transfers.begin_send(1, "a".into(), &first));
+        transfers.forget_interrupted();
+        assert!(transfers.interrupted(5).is_none());
+        assert_eq!(transfers.awaited(), [9], "the completed transfer still needs the log");
     }
 
     /// With half of the log used up, half of the snapshot must have been sent.

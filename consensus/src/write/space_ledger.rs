@@ -22,7 +22,7 @@ pub struct Cost {
     pub value_bytes: u64,
     /// The cost of deleting keys by name.
     pub key_delete_bytes: u64,
-    /// The cost of deleting ranges. This is 0 if all keys of the store could be deleted at once.
+    /// The cost of deleting ranges. It is not measured, and stays 0, while there is space to delete all keys at once.
     pub range_delete_bytes: u64,
 }
 
@@ -82,7 +82,7 @@ impl SpaceLedger {
         let mut account = self.account.lock();
         let reported = self.reported(&account, own);
         let voters = self.voters(&reported);
-        let are_values_refused = voters.refuse_values(1).is_some();
+        let are_values_refused = voters.refuse_all_values();
         let recent = account.deleting.filter(|(_, since)| now < *since + DELETES_COUNTED_FOR);
         let (recent_delete_bytes, deleting_since) = recent.unwrap_or((0, now));
 
@@ -146,7 +146,7 @@ impl SpaceLedger {
         let account = self.account.lock();
         let reported = self.reported(&account, self.context.disk_budget.plan());
         let voters = self.voters(&reported);
-        let are_values_refused = voters.refuse_values(1).is_some();
+        let are_values_refused = voters.refuse_all_values();
         let follows_leader =
             failpoint::is_on("history-follows-leader") && reported[0].report.value_bytes == 0;
         HistorySpace {

@@ -288,8 +288,8 @@ mod tests {
     #[test]
     fn a_restart_during_a_shortage_keeps_the_history() {
         let budget = DiskBudget::default();
-        assert_eq!([0, 0].map(|free_mib| measure(&budget, free_mib).history_bytes), [1_000 * MIB; 2]);
+        assert_eq!([50, 50].map(|free_mib| measure(&budget, free_mib).history_bytes), [1_000 * MIB; 2]);
         budget.note_logged(700 * MIB);
-        assert_eq!(measure(&budget, 0).history_bytes, SHARE_BYTES_MIN);
+        assert_eq!(measure(&budget, 50).history_bytes, SHARE_BYTES_MIN);
     }
 }

@@ -57,6 +57,11 @@ impl Voters<'_> {
         self.reported.len() >= majority(self.count)
     }
 
+    /// Returns whether even the smallest value must be refused.
+    pub fn refuse_all_values(&self) -> bool {
+        self.refuse_values(1).is_some()
+    }
+
     /// Returns why values of this cost must be refused.
     pub fn refuse_values(&self, cost_bytes: u64) -> Option<Obstacle> {
         let obstacle = self.obstacle(|voter| cost_bytes.saturating_sub(voter.report.value_bytes))?;

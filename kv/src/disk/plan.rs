@@ -217,9 +217,12 @@ impl DiskPlan {
             return SnapshotRoom::BesideState;
         }
         // A node that would still be paused afterwards gains nothing for its copy of the data.
-        match cost.saturating_add(self.resume_at_bytes).saturating_sub(free_bytes + state_bytes) {
+        let missing_in_place =
+            cost.saturating_add(self.resume_at_bytes).saturating_sub(free_bytes + state_bytes);
+        let missing_beside = cost - free_bytes;
+        match missing_in_place {
             0 => SnapshotRoom::InPlaceOfState,
-            bytes => SnapshotRoom::Missing { bytes: bytes.min(cost - free_bytes) },
+            _ => SnapshotRoom::Missing { bytes: missing_in_place.min(missing_beside) },
         }
     }
 }
@@ -261,9 +264,16 @@ pub fn plan(settings: &DiskSettings, measured: &Measurements) -> DiskPlan {
     let is_open = state == DiskState::Open;
     let room_bytes = if is_open { free_bytes - layers.tight_below } else { 0 };
 
-    // Another program may return what it has taken, so the history outlasts a shortage for a minute. Only own data exceeds a quota.
-    let is_over_quota = matches!(cause, Some(Cause::OverQuota { .. }));
-    let history_room = if is_over_quota { 0 } else { room_bytes.max(measured.recent_room_bytes) };
+    let history_room = match cause {
+        // A paused node could not store the entry that discards history, so it counts like a node that is down.
+        _ if state == DiskState::Paused => u64::MAX,
+        // Only the node's own data exceeds a quota.
+        Some(Cause::OverQuota { .. }) => 0,
+        // Another program may return what it has taken, so the history outlasts a shortage for a minute.
+        _ => room_bytes.max(measured.recent_room_bytes),
+    };
+    // The last values may reach into the reserve. Most of their cost is free again after the next compaction.
+    let value_bytes = if layers.reserve == 0 { u64::MAX } else { room_bytes + layers.reserve / 2 };
     // The snapshot will replace the log, so the log makes way for it.
     let log_space = if measured.snapshot_missing_bytes > 0 { 0 } else { free_bytes };
     let entry_bytes = if state == DiskState::Paused { 0 } else { free_bytes - layers.floor };
@@ -283,12 +293,7 @@ pub fn plan(settings: &DiskSettings, measured: &Measurements) -> DiskPlan {
         } else {
             layers.ballast.min(measured.volume.ballast_bytes)
         },
-        value_bytes: match layers.reserve {
-            _ if !is_open => 0,
-            0 => u64::MAX,
-            // The last values may reach into the reserve. Most of their cost is free again after the next compaction.
-            reserve => room_bytes + reserve / 2,
-        },
+        value_bytes: if is_open { value_bytes } else { 0 },
         // Deletes stop above the floor, so that the entry that compacts their history is still stored.
         delete_bytes: entry_bytes.saturating_sub(layers.floor / 2),
         entry_bytes,
@@ -347,10 +352,12 @@ impl Layers {
         let ballast = ballast_for_store(volume.ballast_bytes, store.bytes).min(ballast_max);
         let ballast = ballast.min(settings.ballast_bytes);
 
-        // The end of a lease cannot be refused, so its space is kept in full. A delete can be, so its space has a limit.
-        let for_deletes = delete_cost(store.record_bytes).min(store.bytes);
-        let for_deletes = for_deletes.min(RECOVERY_PER_BALLAST_MAX * ballast);
-        let recovery = for_deletes.max(ballast + lease_bytes).min(settings.ballast_bytes);
+        // The end of a lease cannot be refused, so its space is kept in full, beside the ballast.
+        let with_leases = ballast + lease_bytes;
+        // A delete can be refused, so its space has a limit.
+        let with_deletes =
+            delete_cost(store.record_bytes).min(store.bytes).min(RECOVERY_PER_BALLAST_MAX * ballast);
+        let recovery = with_leases.max(with_deletes).min(settings.ballast_bytes);
 
         // The ballast file already holds a part of the space for recovery.
         let tight_below = reserve + store.headroom_bytes + recovery - volume.ballast_bytes.min(ballast);

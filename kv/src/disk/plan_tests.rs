@@ -91,9 +91,13 @@ fn the_ballast_follows_the_store_and_grows_only_into_the_room() {
 
 #[test]
 fn the_history_keeps_the_room_that_the_node_has_had_recently() {
-    let short = Measurements { recent_room_bytes: 900 * MIB, ..disk_with(0) };
+    let short = Measurements { recent_room_bytes: 900 * MIB, ..disk_with(50) };
     assert_eq!(plan(&DEFAULTS, &short).history_bytes, 450 * MIB);
-    assert_eq!(plan(&DEFAULTS, &disk_with(0)).history_bytes, SHARE_BYTES_MIN);
+    assert_eq!(plan(&DEFAULTS, &disk_with(50)).history_bytes, SHARE_BYTES_MIN);
+    assert!(
+        plan(&DEFAULTS, &disk_with(0)).history_bytes > 2_000 * MIB,
+        "a paused node asks for no compaction"
+    );
 
     let with_quota = DiskSettings { quota_bytes: Some(499 * MIB), ..DEFAULTS };
     let over_quota = plan(&with_quota, &Measurements { volume: disk_with(1_000).volume, ..short });
@@ -168,7 +172,7 @@ proptest! {
         let used_bytes = measured.volume.free_bytes / 1_000 * permille;
         let plan = after_using(&measured, used_bytes);
         let shares = [
-            plan.history_bytes,
+            plan.history_bytes.min(plan.free_bytes),
             plan.garbage_bytes,
             plan.scrub_bytes,
             plan.scratch_bytes,

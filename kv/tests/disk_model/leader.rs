@@ -123,7 +123,7 @@ impl Cluster {
 
         let is_paused = own.state == DiskState::Paused;
         let refuses_put = voters.refuse_values(put_bytes).is_some();
-        let refuses_all_values = voters.refuse_values(1).is_some();
+        let refuses_all_values = voters.refuse_all_values();
         let fits =
             scenario.rules == Rules::IgnoresValuesInFlight || voters.fit_beside_those_in_flight(put_bytes);
         let is_informed = voters.have_majority() || scenario.rules == Rules::AdmitsValuesWithoutReports;

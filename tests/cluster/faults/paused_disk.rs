@@ -48,6 +48,37 @@ fn a_start_without_any_space_waits_and_says_so() {
 }
 
 #[test]
+fn a_secure_node_starts_on_a_full_disk() {
+    let secrets = tempfile::tempdir().unwrap();
+    let file = secrets.path().join("secret");
+    std::fs::write(&file, "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=").unwrap();
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
+    let node = &mut nodes.cluster.nodes[0];
+    node.env.push(("VAULTDB_CLUSTER_SECRET_FILE", file.to_str().unwrap().into()));
+    let restart_on_full_disk = |nodes: &mut Nodes| {
+        nodes.cluster.kill9(0);
+        nodes.disks[0].leave(0);
+        nodes.cluster.restart(0);
+    };
+    let wait_for = |nodes: &mut Nodes, text: &str, count: usize| {
+        eventually(text, LIMIT, || {
+            nodes.assert_running();
+            let node = &nodes.cluster.nodes[0];
+            (node.log_text().matches(text).count() >= count).then_some(()).ok_or_else(|| node.log_tail())
+        });
+    };
+
+    // The first secure start has to store the secret.
+    restart_on_full_disk(&mut nodes);
+    wait_for(&mut nodes, "waiting for disk space", 1);
+    nodes.disks[0].clear();
+    wait_for(&mut nodes, "ready: https://", 1);
+
+    restart_on_full_disk(&mut nodes);
+    wait_for(&mut nodes, "ready: https://", 2);
+}
+
+#[test]
 fn a_leader_without_inodes_hands_over_and_resumes() {
     let Some(mut nodes) = Nodes::start(&[DISK_MIB; 3]) else { return };
     let leader = nodes.cluster.leader();

@@ -48,7 +48,8 @@ pub(crate) fn options(store: &StoreOptions) -> Options {
     let mut options = Options::default().get_options_from_string(by_name).expect("RocksDB has them");
     options.set_block_based_table_factory(&table(store.block_cache_bytes));
     options.set_compression_per_level(&COMPRESSION_PER_LEVEL);
-    options.set_write_buffer_size(match compaction_bytes == DiskPlan::UNLIMITED.compaction_bytes {
+    let is_disk_large = compaction_bytes == DiskPlan::UNLIMITED.compaction_bytes;
+    options.set_write_buffer_size(match is_disk_large {
         true => store.write_buffer_bytes,
         false => store.write_buffer_bytes.min(file_bytes as usize),
     });
