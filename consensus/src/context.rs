@@ -1,7 +1,7 @@
 //! The handles that all parts of a running node share.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub struct Context {
     pub peers: Arc<PeerTable>,
     pub site: SiteClaim,
     pub disk_budget: Arc<DiskBudget>,
+    /// This node has tried to free the space of the history before this revision.
+    pub cleaned_revision: AtomicU64,
     pub log_progress: Arc<LogProgress>,
     pub pacing: Arc<Pacing>,
     /// Index of the last applied entry, published once its effect is readable.
@@ -99,6 +101,12 @@ impl Context {
         let is_full = !self.disk_budget.plan().is_open();
         let alarms = Alarms { is_full, is_corrupt: self.store.damage().is_some() };
         Health { alarms, applied: *self.applied.borrow() }
+    }
+
+    /// Returns whether history is compacted whose space this node has not yet tried to free.
+    pub fn is_freeing_space(&self) -> bool {
+        let cleaned = self.cleaned_revision.load(Ordering::Relaxed);
+        self.store.history(false).is_ok_and(|history| history.span().oldest > cleaned)
     }
 
     pub fn site_of(&self, id: NodeId) -> Option<SiteClaim> {

@@ -4,6 +4,7 @@
 //! never shorter, unless it is too large. While a client compacts regularly, only a lack of disk space limits the history.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -97,6 +98,8 @@ pub async fn clean_history(context: Arc<Context>) {
         if seen > 0 {
             blocking(&context, |history| history.reclaim()).await;
         }
+        // One attempt is enough, so that a cleanup that cannot succeed holds back no entries.
+        context.cleaned_revision.store(compacted, Ordering::Relaxed);
     }
 }
 

@@ -16,9 +16,9 @@ use openraft::raft::{
 };
 use openraft::RaftState;
 use tokio::sync::oneshot;
-use vaultdb_kv::disk::snapshot_cost;
+use vaultdb_kv::disk::{snapshot_cost, write_cost};
 use vaultdb_kv::{failpoint, NodeId};
-use vaultdb_storage::log::LogStore;
+use vaultdb_storage::log::{LogStore, Payload};
 use vaultdb_storage::LogId;
 
 use crate::api::{Committed, ProposeError};
@@ -139,7 +139,7 @@ impl PeerService for Running {
             return Ok(Either::Left(ready(Response::Refused("the disk is behind".into()))));
         }
         // openraft still gets the rest of the append. A conflict then tells a new leader where this log ends.
-        let lacks_space = !append.entries.is_empty() && !self.has_space_for(&append);
+        let lacks_space = !append.entries.is_empty() && !self.reserve_space(&append);
         if lacks_space {
             append.entries.clear();
         }
@@ -238,8 +238,8 @@ impl Running {
         self.space.admit(commands, deadline, |admitted| self.early_ack.accept(admitted, deadline)).await
     }
 
-    /// A follower takes all entries or none, whatever they contain.
-    fn has_space_for(&self, append: &Append) -> bool {
+    /// Returns whether there is space. A follower takes all entries or none, whatever they contain.
+    fn reserve_space(&self, append: &Append) -> bool {
         if failpoint::is_on("tight-follower-refuses") && !self.context.disk_budget.plan().is_open() {
             return false;
         }
@@ -249,7 +249,13 @@ impl Running {
             let applied = *self.context.applied.borrow();
             unapplied_bytes = self.log.bytes_after(applied).saturating_sub(self.log.bytes_after(prev.index));
         }
-        self.context.disk_budget.takes_entries(unapplied_bytes)
+        let disk = &self.context.disk_budget;
+        let bytes = append.entries.iter().map(|(_, payload)| payload.weight() as u64).sum();
+        let has_space = disk.takes_entries(bytes, unapplied_bytes, || self.context.is_freeing_space());
+        if has_space {
+            disk.note_logged(write_cost(bytes));
+        }
+        has_space
     }
 
     async fn answer_other(&self, caller: Caller, request: Request) -> Response {

@@ -317,6 +317,7 @@ async fn start_raft(
         peers: connections.peers.clone(),
         site: SiteClaim { id: me.id, site: config.node.site.clone(), since_ms: unix_ms() },
         disk_budget: config.node.disk_budget.clone(),
+        cleaned_revision: 0.into(),
         log_progress,
         connections,
         pacing,

@@ -223,7 +223,6 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
             callback.io_completed(result);
         };
         let bytes = entries.iter().map(|(_, payload)| payload.weight()).sum();
-        self.store.disk().note_logged(bytes as u64);
         self.log.append(entries, self.progress.track(bytes, done))?;
         failpoint::reach("append-unsynced");
         Ok(())

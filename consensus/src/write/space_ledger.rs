@@ -119,12 +119,21 @@ impl SpaceLedger {
         if !fits || lacks_reports || (value_bytes > 0 && !own.is_open()) {
             self.outdated.notify_one();
         }
-        // If the leader is paused although the majority has space, another node is about to take over.
-        if !fits || lacks_reports || (total_bytes > 0 && own.state == DiskState::Paused) {
+        // If only the leader lacks the space, it is about to free some, or another node is about to take over.
+        let lacks_own_space = match own.state {
+            DiskState::Open => false,
+            DiskState::Tight => {
+                value_bytes > 0
+                    && value_bytes.saturating_add(reported[0].in_flight_bytes) > own.entry_bytes_while_freeing
+            }
+            DiskState::Paused => total_bytes > 0,
+        };
+        if !fits || lacks_reports || lacks_own_space {
             return None;
         }
 
         account.admitted_bytes += total_bytes;
+        self.context.disk_budget.note_logged(value_bytes);
         if delete_bytes > 0 {
             account.deleting = Some((recent_delete_bytes + delete_bytes, deleting_since));
         }

@@ -133,21 +133,29 @@ impl DiskBudget {
         Some(Shortage::new(self.node.clone(), plan.free_bytes, plan.open_at_bytes))
     }
 
-    /// Returns whether a follower may store more entries, whatever they contain. `unapplied_bytes` of its log are still to be applied.
-    pub fn takes_entries(&self, unapplied_bytes: u64) -> bool {
+    /// Returns whether a follower may store entries of this size, whatever they contain. `unapplied_bytes` of its log are still to be
+    /// applied.
+    pub fn takes_entries(&self, bytes: u64, unapplied_bytes: u64, is_freeing: impl FnOnce() -> bool) -> bool {
         let state = self.state();
-        let Some(plan) = &state.plan else { return true };
+        let Some(DiskPlan { entry_bytes, entry_bytes_while_freeing, .. }) = state.plan else { return true };
         // A measurement sees only the log's copy of an entry that is not applied yet.
-        let unwritten_bytes = write_cost(unapplied_bytes) - unapplied_bytes;
-        state.unmeasured_bytes + unwritten_bytes < plan.entry_bytes
+        let due_bytes = state.unmeasured_bytes + write_cost(unapplied_bytes) - unapplied_bytes;
+        drop(state);
+        if due_bytes + write_cost(bytes) <= entry_bytes_while_freeing {
+            return true;
+        }
+        // The others may have freed the space of a delete a moment sooner, and now take new values. Those must wait here until this
+        // node has freed it, too. That delete may also be among the entries that are not applied yet.
+        due_bytes < entry_bytes && unapplied_bytes == 0 && !is_freeing()
     }
 
-    /// Counts entries that are added to the log, so that a burst cannot fill the disk between two measurements.
-    pub fn note_logged(&self, entry_bytes: u64) {
+    /// Counts the cost of entries that are on their way to the log, so that a burst cannot fill the disk between two measurements.
+    pub fn note_logged(&self, cost_bytes: u64) {
         let mut state = self.state();
-        state.logged_bytes += write_cost(entry_bytes);
-        state.unmeasured_bytes += write_cost(entry_bytes);
-        if state.plan.as_ref().is_some_and(|plan| state.unmeasured_bytes > plan.entry_bytes / 2) {
+        state.logged_bytes += cost_bytes;
+        state.unmeasured_bytes += cost_bytes;
+        if state.plan.as_ref().is_some_and(|plan| state.unmeasured_bytes > plan.entry_bytes_while_freeing / 2)
+        {
             self.wake_watcher();
         }
     }
@@ -238,17 +246,28 @@ mod tests {
     #[test]
     fn a_follower_stops_before_a_burst_or_a_backlog_reaches_the_floor() {
         let budget = DiskBudget::default();
-        assert!(budget.takes_entries(1 << 40), "the disk is not measured yet");
+        assert!(budget.takes_entries(1, 1 << 40, || false), "the disk is not measured yet");
         measure(&budget, 55);
-        assert!(budget.takes_entries(14 * MIB) && !budget.takes_entries(15 * MIB));
-        budget.note_logged(9 * MIB);
-        assert!(budget.takes_entries(0));
-        budget.note_logged(MIB);
-        assert!(!budget.takes_entries(0));
+        assert!(budget.takes_entries(1, 14 * MIB, || false) && !budget.takes_entries(1, 15 * MIB, || false));
+        budget.note_logged(27 * MIB);
+        assert!(budget.takes_entries(1, 0, || false));
+        budget.note_logged(3 * MIB);
+        assert!(!budget.takes_entries(1, 0, || false));
         measure(&budget, 45);
-        assert!(budget.takes_entries(0));
+        assert!(budget.takes_entries(1, 0, || false));
         measure(&budget, 24);
-        assert!(!budget.takes_entries(0));
+        assert!(!budget.takes_entries(1, 0, || false));
+    }
+
+    #[test]
+    fn a_node_that_is_freeing_space_keeps_its_headroom() {
+        let budget = DiskBudget::default();
+        budget.set_store(StoreSpace { headroom_bytes: 30 * MIB, ..StoreSpace::default() });
+        measure(&budget, 56);
+        assert!(budget.takes_entries(1, 0, || true) && !budget.takes_entries(MIB, 0, || true));
+        measure(&budget, 55);
+        assert!(budget.takes_entries(1, 0, || false));
+        assert!(!budget.takes_entries(1, 0, || true) && !budget.takes_entries(1, 1, || false));
     }
 
     #[test]
@@ -289,7 +308,7 @@ mod tests {
     fn a_restart_during_a_shortage_keeps_the_history() {
         let budget = DiskBudget::default();
         assert_eq!([50, 50].map(|free_mib| measure(&budget, free_mib).history_bytes), [1_000 * MIB; 2]);
-        budget.note_logged(700 * MIB);
+        budget.note_logged(2_000 * MIB);
         assert_eq!(measure(&budget, 50).history_bytes, SHARE_BYTES_MIN);
     }
 }

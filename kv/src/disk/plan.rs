@@ -163,6 +163,8 @@ pub struct DiskPlan {
     pub delete_bytes: u64,
     /// The [`write_cost`] of the entries that a follower takes until the next measurement.
     pub entry_bytes: u64,
+    /// The same while the node is freeing space. The compactions that do this need the headroom.
+    pub entry_bytes_while_freeing: u64,
     /// The readable history.
     pub history_bytes: u64,
     /// Removed data whose space is not freed yet.
@@ -196,6 +198,7 @@ impl DiskPlan {
         value_bytes: u64::MAX,
         delete_bytes: u64::MAX,
         entry_bytes: u64::MAX,
+        entry_bytes_while_freeing: u64::MAX,
         history_bytes: u64::MAX,
         garbage_bytes: u64::MAX,
         scrub_bytes: u64::MAX,
@@ -297,6 +300,7 @@ pub fn plan(settings: &DiskSettings, measured: &Measurements) -> DiskPlan {
         // Deletes stop above the floor, so that the entry that compacts their history is still stored.
         delete_bytes: entry_bytes.saturating_sub(layers.floor / 2),
         entry_bytes,
+        entry_bytes_while_freeing: entry_bytes.saturating_sub(measured.store.headroom_bytes),
         history_bytes: SHARE_BYTES_MIN.max(history_room / 2),
         garbage_bytes: SHARE_BYTES_MIN.max(room_bytes / 2),
         scrub_bytes: room_bytes / 2,

@@ -33,8 +33,7 @@ use parking_lot::Mutex;
 use vaultdb_kv::backup::RestoreStep;
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    failpoint, Applied, DiskBudget, Key, KeyBounds, MemberAddr, NodeId, Revision, Settings, Tokens,
-    Versioned, Versions,
+    failpoint, Applied, Key, KeyBounds, MemberAddr, NodeId, Revision, Settings, Tokens, Versioned, Versions,
 };
 
 use self::backend::Backend;
@@ -387,10 +386,6 @@ impl StateMachine {
         if let Some(current) = snapshots.current().filter(Snapshot::has_files) {
             snapshots.keep_only(current.meta().applied.clone());
         }
-    }
-
-    pub fn disk(&self) -> &DiskBudget {
-        &self.state.disk
     }
 
     /// The space on the disk as of now; `None` for a store in memory.

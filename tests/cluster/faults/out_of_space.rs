@@ -36,8 +36,8 @@ impl Disks {
     fn make_tight(&self, cluster: &Cluster, i: usize) {
         eventually(&format!("node{i} says that its disk is tight"), LOOK_LIMIT, || {
             self.mounted[i].leave(LOW_BYTES);
-            let status = cluster.status(i);
-            (status.0["disk"]["state"] == "tight").then_some(()).ok_or(status.0["disk"].to_string())
+            let (state, reason) = cluster.status(i).component("disk");
+            (state == "degraded" && reason.starts_with("tight: ")).then_some(()).ok_or(reason)
         });
     }
 }
@@ -144,7 +144,7 @@ fn growth_ends_on_a_full_disk_and_the_rest_goes_on() {
 
     // One tight follower changes nothing, not even for its own clients.
     disks.make_tight(&cluster, follower);
-    assert_eq!(disk_state(&cluster, follower), "degraded");
+    assert_eq!(cluster.status(follower).0["disk"]["state"], "tight");
     for i in 0..3 {
         reads_and_deletes(&cluster, i, &format!("follower-{i}"));
         cluster.must_put(i, "taken", &i.to_string());

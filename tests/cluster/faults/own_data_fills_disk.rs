@@ -24,7 +24,7 @@ fn most_of_the_disk_is_usable_and_one_delete_frees_it() {
     nodes.assert_running();
 }
 
-/// Writes values until the cluster has refused them for a while.
+/// Writes values until the cluster refuses them and the first node is tight.
 fn fill(nodes: &Nodes, prefix: &str) {
     let mut numbers = 0..;
     eventually("the first node is tight", LIMIT, || {
@@ -38,6 +38,7 @@ fn fill(nodes: &Nodes, prefix: &str) {
     });
 }
 
+/// The followers free the space of the delete at different times, and the writer resumes as soon as the first one has.
 #[test]
 fn a_leader_with_a_larger_disk_fills_its_followers_no_further_than_they_can_delete() {
     let _turn = Turn::alone();

@@ -267,7 +267,7 @@ fn a_delete_whose_events_do_not_fit_is_refused_and_its_parts_are_not() {
     let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
     nodes.write_long_names("");
     eventually("the node sees what is left", LIMIT, || {
-        nodes.disks[0].leave(12 * MIB);
+        nodes.disks[0].leave(26 * MIB);
         if nodes.put("refused", 0) {
             Err("it takes values".into())
         } else {
