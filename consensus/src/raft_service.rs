@@ -238,7 +238,7 @@ impl Running {
         self.space.admit(commands, deadline, |admitted| self.early_ack.accept(admitted, deadline)).await
     }
 
-    /// Returns whether there is space. A follower takes all entries or none, whatever they contain.
+    /// Books the space for the entries, or returns `false` if it is missing. A follower takes all entries or none, whatever they contain.
     fn reserve_space(&self, append: &Append) -> bool {
         if failpoint::is_on("tight-follower-refuses") && !self.context.disk_budget.plan().is_open() {
             return false;
@@ -253,7 +253,7 @@ impl Running {
         let bytes = append.entries.iter().map(|(_, payload)| payload.weight() as u64).sum();
         let has_space = disk.takes_entries(bytes, unapplied_bytes, || self.context.is_freeing_space());
         if has_space {
-            disk.note_logged(write_cost(bytes));
+            disk.note_admitted(write_cost(bytes));
         }
         has_space
     }

@@ -15,7 +15,7 @@ use vaultdb_storage::migration::lacks_format;
 use vaultdb_storage::{DiskLog, LogOptions, StateMachine, StorageError, StoreOptions, VersionedFile};
 
 const FILE: VersionedFile = VersionedFile { name: "security.json", format: 1 };
-/// In the data directory: the authority by which clients verify nodes. Each secure start brings it up to date.
+/// In the data directory: the authority by which clients verify nodes. Each secure start writes it.
 pub(super) const AUTHORITY_FILE: &str = "ca.pem";
 /// Of one read from the log.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;

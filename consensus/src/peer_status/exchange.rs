@@ -47,7 +47,12 @@ pub async fn health_of(context: &Context, peers: Vec<NodeId>) -> Vec<(NodeId, He
     join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-async fn exchange(context: &Context, peer: NodeId, gossip: Option<Gossip>, limit_ms: u64) -> Option<Health> {
+pub async fn exchange(
+    context: &Context,
+    peer: NodeId,
+    gossip: Option<Gossip>,
+    limit_ms: u64,
+) -> Option<Health> {
     let request = Request::ExchangeStatus(Box::new(PeerStatus { health: context.health(), gossip }));
     let Response::Status(status) = context.call_peer(peer, request, limit_ms).await? else { return None };
     let health = status.health;

@@ -159,7 +159,8 @@ impl Transfers {
 
     /// Releases the files of interrupted transfers, which then begin anew.
     pub fn forget_interrupted(&self) {
-        self.sent.lock().retain(|sent| sent.snapshot.is_none());
+        let is_complete = |sent: &Sent| sent.snapshot.is_none();
+        self.sent.lock().retain(is_complete);
     }
 
     /// Indexes of snapshots whose receivers will soon need the log entries after them.

@@ -13,7 +13,7 @@ use vaultdb_kv::{Command, KeyBounds, KeySet, Shortage, Write};
 use vaultdb_storage::ReadFailure;
 
 use super::propose::Proposer;
-use super::space_ledger::{Cost, Reservation, SpaceLedger};
+use super::space_ledger::{Admission, Cost, Reservation, SpaceLedger};
 use crate::api::ProposeError;
 use crate::context::Context;
 use crate::log_entry::SharedCommand;
@@ -70,18 +70,18 @@ impl SpaceAdmission {
                 costs.push(self.cost(command).await);
             }
             while self.context.is_leader() {
-                if let Some(reservation) = self.ledger.reserve(&costs, Instant::now()) {
-                    return Some(reservation);
+                match self.ledger.reserve(&costs, Instant::now()) {
+                    Admission::Decided(reservation) => return Ok(Some(reservation)),
+                    // A leader without a majority is none to its clients. Their writes are repeated until their deadlines.
+                    Admission::NoMajority => return Err(ProposeError::NotLeader),
+                    Admission::Wait => sleep(REPORT_POLL).await,
                 }
-                sleep(REPORT_POLL).await;
             }
-            None
+            Ok(None)
         };
-        timeout_at(deadline.into(), reserve).await.map_err(|_| match self.context.disk_budget.pause() {
-            Some(shortage) => ProposeError::OutOfSpace(shortage),
-            None if self.ledger.has_majority() => ProposeError::Overloaded,
-            None => ProposeError::NotLeader,
-        })
+        let expired =
+            |_| self.context.disk_budget.pause().map_or(ProposeError::Overloaded, ProposeError::OutOfSpace);
+        timeout_at(deadline.into(), reserve).await.map_err(expired)?
     }
 
     async fn cost(&self, command: &SharedCommand) -> Cost {

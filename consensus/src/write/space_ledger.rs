@@ -2,14 +2,14 @@
 //!
 //! Invariant: an admitted write counts against a voter until that voter has measured its disk after applying the write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vaultdb_kv::disk::majority::{Obstacle, SpaceReport, Voter, Voters};
-use vaultdb_kv::{failpoint, DiskPlan, DiskState, NodeId, Revision, Shortage};
+use vaultdb_kv::{failpoint, majority, DiskPlan, DiskState, NodeId, Revision, Shortage};
 
 use crate::context::Context;
 
@@ -43,10 +43,21 @@ struct Account {
     measured_bytes: BTreeMap<NodeId, u64>,
     /// The other voters that have responded to the last question.
     reports: BTreeMap<NodeId, SpaceReport>,
+    /// The other voters that have not. A voter that is in neither list has yet to respond to its first question.
+    silent: BTreeSet<NodeId>,
     /// The cost of the recent deletes, and when the first of them was admitted.
     deleting: Option<(u64, Instant)>,
     /// The first revision that may have a delete which was admitted while values are refused.
     deleted_from: Option<Revision>,
+}
+
+/// What the leader does with a batch.
+pub enum Admission<'a> {
+    Decided(Reservation<'a>),
+    /// Newer reports, or a new leader, will soon allow a decision.
+    Wait,
+    /// Too many voters are silent, so nothing could be committed.
+    NoMajority,
 }
 
 /// The space of the admitted commands of one batch.
@@ -76,8 +87,8 @@ impl SpaceLedger {
         Self { context, account: Mutex::default(), outdated: Notify::new() }
     }
 
-    /// Decides on each command of a batch. Returns `None` and reserves nothing if the batch must wait.
-    pub fn reserve(&self, costs: &[Cost], now: Instant) -> Option<Reservation<'_>> {
+    /// Decides on each command of a batch. Nothing is reserved unless all are decided.
+    pub fn reserve(&self, costs: &[Cost], now: Instant) -> Admission<'_> {
         let own = self.context.disk_budget.plan();
         let mut account = self.account.lock();
         let reported = self.reported(&account, own);
@@ -110,30 +121,27 @@ impl SpaceLedger {
             total_bytes += cost.value_bytes + cost.key_delete_bytes + cost.range_delete_bytes;
         }
 
-        let fits = value_bytes == 0 || voters.fit_beside_those_in_flight(value_bytes);
-        let lacks_reports = match refusals.is_empty() {
-            true => total_bytes > 0 && !voters.have_majority(),
-            false => !voters.have_majority() || self.awaits_first_report(&account),
-        };
-        // Equal disks fill together, so the others may have become tight since they reported.
-        if !fits || lacks_reports || (value_bytes > 0 && !own.is_open()) {
-            self.outdated.notify_one();
-        }
-        // If only the leader lacks the space, it is about to free some, or another node is about to take over.
-        let lacks_own_space = match own.state {
-            DiskState::Open => false,
-            DiskState::Tight => {
-                value_bytes > 0
-                    && value_bytes.saturating_add(reported[0].in_flight_bytes) > own.entry_bytes_while_freeing
+        if total_bytes > 0 || !refusals.is_empty() {
+            if voters.count.saturating_sub(account.silent.len()) < majority(voters.count) {
+                self.outdated.notify_one();
+                return Admission::NoMajority;
             }
-            DiskState::Paused => total_bytes > 0,
-        };
-        if !fits || lacks_reports || lacks_own_space {
-            return None;
+            // A voter that has yet to respond may have the space that the others lack.
+            let has_all_responses = reported.len() + account.silent.len() >= voters.count;
+            let is_informed = voters.have_majority() && (refusals.is_empty() || has_all_responses);
+            let fits = value_bytes == 0 || voters.fit_beside_those_in_flight(value_bytes);
+            // Equal disks fill together, so the others may have become tight since they reported.
+            if !is_informed || !fits || (value_bytes > 0 && !own.is_open()) {
+                self.outdated.notify_one();
+            }
+            let own_in_flight_bytes = account.in_flight_bytes(self.context.me.id);
+            if !is_informed || !fits || !fits_on_leader(&own, own_in_flight_bytes, value_bytes, total_bytes) {
+                return Admission::Wait;
+            }
         }
 
         account.admitted_bytes += total_bytes;
-        self.context.disk_budget.note_logged(value_bytes);
+        self.context.disk_budget.note_admitted(value_bytes);
         if delete_bytes > 0 {
             account.deleting = Some((recent_delete_bytes + delete_bytes, deleting_since));
         }
@@ -142,7 +150,7 @@ impl SpaceLedger {
         } else if delete_bytes > 0 {
             account.deleted_from.get_or_insert_with(|| self.context.store.revision() + 1);
         }
-        Some(Reservation { ledger: self, bytes: total_bytes, refusals })
+        Admission::Decided(Reservation { ledger: self, bytes: total_bytes, refusals })
     }
 
     /// Returns whether deletes of this cost would be admitted if there were no others.
@@ -157,16 +165,11 @@ impl SpaceLedger {
         let voters = self.voters(&reported);
         let are_values_refused = voters.refuse_all_values();
         let follows_leader =
-            failpoint::is_on("history-follows-leader") && reported[0].report.value_bytes == 0;
+            failpoint::is_on("history-follows-leader") && !self.context.disk_budget.plan().is_open();
         HistorySpace {
             bytes_max: if follows_leader { 0 } else { voters.history_bytes() },
             deleted_from: account.deleted_from.filter(|_| are_values_refused),
         }
-    }
-
-    pub fn has_majority(&self) -> bool {
-        let reported = self.reported(&self.account.lock(), self.context.disk_budget.plan());
-        self.voters(&reported).have_majority()
     }
 
     /// Forgets what an earlier term has learned.
@@ -188,21 +191,26 @@ impl SpaceLedger {
     }
 
     pub(super) fn note_report(&self, voter: NodeId, report: SpaceReport) {
-        if failpoint::is_on("space-reports-ignored") {
-            return;
-        }
-        self.account.lock().reports.insert(voter, report);
+        let report = match failpoint::is_on("space-reports-ignored") {
+            true => self.context.disk_budget.plan().into(),
+            false => report,
+        };
+        let mut account = self.account.lock();
+        account.silent.remove(&voter);
+        account.reports.insert(voter, report);
     }
 
-    pub(super) fn retain_reports(&self, keeps: impl Fn(NodeId) -> bool) {
-        self.account.lock().reports.retain(|voter, _| keeps(*voter));
+    pub(super) fn note_silent(&self, voter: NodeId) {
+        let mut account = self.account.lock();
+        account.reports.remove(&voter);
+        account.silent.insert(voter);
     }
 
-    /// Such a voter may have the space that the others lack.
-    fn awaits_first_report(&self, account: &Account) -> bool {
-        let is_awaited =
-            |id: &NodeId| !account.reports.contains_key(id) && self.context.peers.is_reachable(*id);
-        self.context.other_voters().iter().any(is_awaited)
+    /// Forgets the nodes that no longer vote.
+    pub(super) fn retain_voters(&self, voters: &[NodeId]) {
+        let mut account = self.account.lock();
+        account.reports.retain(|id, _| voters.contains(id));
+        account.silent.retain(|id| voters.contains(id));
     }
 
     /// The leader comes first, and the others follow in the order of [`Account::reports`].
@@ -220,6 +228,18 @@ impl SpaceLedger {
         let other = obstacle.voter.checked_sub(1).and_then(|position| account.reports.keys().nth(position));
         let name = other.map_or_else(|| self.context.me.name.clone(), |id| self.context.peers.name(*id));
         Shortage::new(name, reported[obstacle.voter].report.free_bytes, obstacle.needed_bytes)
+    }
+}
+
+/// If the leader lacks the space that a majority has, it is about to free some, or another node is about to take over.
+fn fits_on_leader(own: &DiskPlan, in_flight_bytes: u64, value_bytes: u64, total_bytes: u64) -> bool {
+    match own.state {
+        DiskState::Open => true,
+        // The leader always keeps its headroom, because a wait for its successor is short.
+        DiskState::Tight => {
+            value_bytes == 0 || value_bytes.saturating_add(in_flight_bytes) <= own.entry_bytes_while_freeing
+        }
+        DiskState::Paused => total_bytes == 0,
     }
 }
 

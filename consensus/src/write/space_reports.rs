@@ -16,7 +16,7 @@ use vaultdb_storage::log::LogStore;
 use super::space_ledger::SpaceLedger;
 use crate::context::Context;
 use crate::log_entry::LogPayload;
-use crate::peer_status::exchange::health_of;
+use crate::peer_status::exchange::exchange;
 use crate::transport::message::{Request, Response, SpaceStatus};
 
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 const MEASUREMENT_POLL: Duration = Duration::from_millis(5);
 /// A voter that has not applied the entries and measured its disk by then responds with the plan that it has.
 const MEASURE_MAX: Duration = Duration::from_millis(300);
-/// A voter that takes this many election timeouts longer than that is of no use to a majority.
+/// A voter gets this many election timeouts for its response, besides [`MEASURE_MAX`]. A slower one is of no use to a majority.
 const RESPONSE_TIMEOUTS_MAX: u32 = 2;
 
 /// Runs for as long as consensus does.
@@ -50,12 +50,12 @@ async fn ask_regularly(context: &Context, log: &dyn LogStore<LogPayload>, ledger
     let mut asked = BTreeSet::new();
     let mut questions = FuturesUnordered::new();
     loop {
-        let mut voters = context.other_voters();
-        voters.retain(|id| context.peers.is_reachable(*id));
-        ledger.retain_reports(|id| voters.contains(&id));
-        voters.push(context.me.id);
-        for id in voters {
-            if asked.insert(id) {
+        let voters = context.other_voters();
+        ledger.retain_voters(&voters);
+        for id in voters.into_iter().chain([context.me.id]) {
+            if id != context.me.id && !context.peers.is_reachable(id) {
+                ledger.note_silent(id);
+            } else if asked.insert(id) {
                 questions.push(ask(context, log, ledger, id).map(move |()| id));
             }
         }
@@ -63,14 +63,13 @@ async fn ask_regularly(context: &Context, log: &dyn LogStore<LogPayload>, ledger
         let mut tick = std::pin::pin!(context.tick(ASK_INTERVAL));
         let mut outdated = std::pin::pin!(ledger.outdated.notified().then(|()| sleep(MEASUREMENT_POLL)));
         loop {
-            tokio::select! {
-                            biased;
-                            Some(id) = questions.next() => {
-             asked.remove(&id);
-            }
-                            () = &mut tick => break,
-                            () = &mut outdated => break,
-                        }
+            let answered = tokio::select! {
+                biased;
+                Some(id) = questions.next() => id,
+                () = &mut tick => break,
+                () = &mut outdated => break,
+            };
+            asked.remove(&answered);
         }
     }
 }
@@ -85,7 +84,7 @@ async fn ask(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLe
     } else {
         ask_peer(context, voter, measure_after).await
     };
-    let Some(status) = status else { return ledger.retain_reports(|id| id != voter) };
+    let Some(status) = status else { return ledger.note_silent(voter) };
     if voter != context.me.id {
         context.peers.record_health(voter, status.health);
         ledger.note_report(voter, status.report);
@@ -96,18 +95,16 @@ async fn ask(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLe
 }
 
 async fn ask_peer(context: &Context, voter: NodeId, measure_after: Option<u64>) -> Option<SpaceStatus> {
+    let limit = MEASURE_MAX + context.timing.election_timeout_max() * RESPONSE_TIMEOUTS_MAX;
+    let limit_ms = limit.as_millis() as u64;
     if context.store.cluster_version() >= version::SPACE_REPORTS {
-        let limit = MEASURE_MAX + context.timing.election_timeout_max() * RESPONSE_TIMEOUTS_MAX;
-        return match context
-            .call_peer(voter, Request::GetSpace { measure_after }, limit.as_millis() as u64)
-            .await?
-        {
+        return match context.call_peer(voter, Request::GetSpace { measure_after }, limit_ms).await? {
             Response::Space(status) => Some(*status),
             _ => None,
         };
     }
     // An earlier release only says whether it takes values. Otherwise its disk is assumed to be like the leader's.
-    let (_, health) = health_of(context, vec![voter]).await.pop()?;
+    let health = exchange(context, voter, None, limit_ms).await?;
     let mut report = SpaceReport::from(context.disk_budget.plan());
     if health.alarms.is_full {
         report = SpaceReport { free_bytes: 0, open_at_bytes: 0, value_bytes: 0, ..report };

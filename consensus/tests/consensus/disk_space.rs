@@ -114,3 +114,24 @@ async fn a_paused_majority_refuses_deletes_and_resumes_by_itself() {
     cluster.put_among(&[0, 1, 2], "k", "v").await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_voters_are_silent_refuses_at_once_and_logs_nothing() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let followers = cluster.others(&[leader]);
+    cluster.put_among(&[leader], "k", "v").await;
+    cluster.cut(&[leader], &followers);
+    let patience = deadline(20_000);
+    while propose(&cluster, leader, set("lost", "v")).await != Err(ProposeError::NotLeader) {
+        assert!(deadline(0) < patience);
+    }
+
+    // A wait for reports would last until this deadline.
+    let last_log = cluster.nodes[leader].status().last_log;
+    let refusal =
+        cluster.nodes[leader].propose(vec![set("refused", "v")], deadline(0), deadline(60_000)).await;
+    assert_eq!(refusal, [Err(ProposeError::NotLeader)]);
+    assert_eq!(cluster.nodes[leader].status().last_log, last_log);
+    cluster.stop().await;
+}

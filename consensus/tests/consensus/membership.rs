@@ -205,7 +205,13 @@ async fn new_voter_is_shown_once_a_majority_with_it_is_enough() {
     // The leader does not begin this change by itself while a voter is silent.
     let stands = cluster.put(leader, "k", "v", 200).await;
     // The write reaches the log only if the silent voter has reported its disk space before.
-    assert!(matches!(stands, Err(ProposeError::Unknown { .. } | ProposeError::NotLeader)), "{stands:?}");
+    assert!(
+        matches!(
+            stands,
+            Err(ProposeError::Unknown { .. } | ProposeError::Overloaded | ProposeError::NotLeader)
+        ),
+        "{stands:?}"
+    );
     assert_eq!(voters(leader), [1, 2]);
     // Each majority of the three has one of the two, so the change has no joint stage, which would need the silent voter.
     let (order, end) = (MemberOrder::Promote { name: "node2".into() }, deadline(20_000));

@@ -41,9 +41,9 @@ struct State {
     waiting_writes: u64,
     /// What the last snapshot from the leader lacked, and when.
     snapshot_missing: Option<(u64, Instant)>,
-    /// The cost of all entries that this process has logged.
-    logged_bytes: u64,
-    /// The part of `logged_bytes` that came after the last measurement.
+    /// The cost of all entries that this process has admitted to its log.
+    admitted_bytes: u64,
+    /// The part of `admitted_bytes` that came after the last measurement.
     unmeasured_bytes: u64,
     recent_room: RecentRoom,
     discarded_history: Option<Revision>,
@@ -83,17 +83,17 @@ impl DiskBudget {
             lease_bytes: self.lease_bytes.load(Ordering::Relaxed),
             has_waiting_write: state.waiting_writes > 0,
             snapshot_missing_bytes,
-            recent_room_bytes: state.recent_room.most(now, state.logged_bytes),
+            recent_room_bytes: state.recent_room.most(now, state.admitted_bytes),
             state: state.plan.map_or(DiskState::Open, |plan| plan.state),
         };
         // A node that starts on a full disk cannot know since when it is full. So its minute begins now.
         if state.plan.is_none() && !plan(settings, &measured).is_open() {
             measured.recent_room_bytes = volume.total_bytes;
-            state.recent_room.note(now, volume.total_bytes, state.logged_bytes);
+            state.recent_room.note(now, volume.total_bytes, state.admitted_bytes);
         }
 
         let plan = plan(settings, &measured);
-        state.recent_room.note(now, plan.room_bytes, state.logged_bytes);
+        state.recent_room.note(now, plan.room_bytes, state.admitted_bytes);
         state.plan = Some(plan);
         state.generation += 1;
         state.unmeasured_bytes = 0;
@@ -150,9 +150,9 @@ impl DiskBudget {
     }
 
     /// Counts the cost of entries that are on their way to the log, so that a burst cannot fill the disk between two measurements.
-    pub fn note_logged(&self, cost_bytes: u64) {
+    pub fn note_admitted(&self, cost_bytes: u64) {
         let mut state = self.state();
-        state.logged_bytes += cost_bytes;
+        state.admitted_bytes += cost_bytes;
         state.unmeasured_bytes += cost_bytes;
         if state.plan.as_ref().is_some_and(|plan| state.unmeasured_bytes > plan.entry_bytes_while_freeing / 2)
         {
@@ -211,19 +211,19 @@ struct RecentRoom {
 }
 
 impl RecentRoom {
-    fn note(&mut self, now: Instant, room_bytes: u64, logged_bytes: u64) {
-        let level = room_bytes.saturating_add(logged_bytes);
+    fn note(&mut self, now: Instant, room_bytes: u64, admitted_bytes: u64) {
+        let level = room_bytes.saturating_add(admitted_bytes);
         while self.levels.back().is_some_and(|(_, earlier)| *earlier <= level) {
             self.levels.pop_back();
         }
         self.levels.push_back((now, level));
     }
 
-    fn most(&mut self, now: Instant, logged_bytes: u64) -> u64 {
+    fn most(&mut self, now: Instant, admitted_bytes: u64) -> u64 {
         while self.levels.front().is_some_and(|(at, _)| now >= *at + ROOM_REMEMBERED_FOR) {
             self.levels.pop_front();
         }
-        self.levels.front().map_or(0, |(_, level)| level.saturating_sub(logged_bytes))
+        self.levels.front().map_or(0, |(_, level)| level.saturating_sub(admitted_bytes))
     }
 }
 
@@ -249,9 +249,9 @@ mod tests {
         assert!(budget.takes_entries(1, 1 << 40, || false), "the disk is not measured yet");
         measure(&budget, 55);
         assert!(budget.takes_entries(1, 14 * MIB, || false) && !budget.takes_entries(1, 15 * MIB, || false));
-        budget.note_logged(27 * MIB);
+        budget.note_admitted(27 * MIB);
         assert!(budget.takes_entries(1, 0, || false));
-        budget.note_logged(3 * MIB);
+        budget.note_admitted(3 * MIB);
         assert!(!budget.takes_entries(1, 0, || false));
         measure(&budget, 45);
         assert!(budget.takes_entries(1, 0, || false));
@@ -308,7 +308,7 @@ mod tests {
     fn a_restart_during_a_shortage_keeps_the_history() {
         let budget = DiskBudget::default();
         assert_eq!([50, 50].map(|free_mib| measure(&budget, free_mib).history_bytes), [1_000 * MIB; 2]);
-        budget.note_logged(2_000 * MIB);
+        budget.note_admitted(2_000 * MIB);
         assert_eq!(measure(&budget, 50).history_bytes, SHARE_BYTES_MIN);
     }
 }
