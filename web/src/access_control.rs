@@ -13,7 +13,9 @@ use vaultdb_kv::text::trim;
 use vaultdb_kv::{Consistency, Freshness, Need, ReadError};
 
 use crate::problem::{Code, Problem};
+use crate::request::cursor::Origin;
 use crate::request::key_path::key_from_path;
+use crate::request::list_query::ListParams;
 use crate::request::query::Params;
 use crate::response::reply::{Content, Reply};
 use crate::route::{Access, Flag, Route, Verb};
@@ -80,9 +82,25 @@ pub(crate) async fn authenticate(
         return Ok(());
     }
     // The handler reports invalid parameters.
-    let params = Params::parse(http.uri().query()).unwrap_or_default();
+    let mut params = Params::parse(http.uri().query()).unwrap_or_default();
+    // The later pages of a stale listing are stale reads, too, although only their cursors say so.
+    if let Some(origin) =
+        listing_origin(route, http).filter(|origin| origin.consistency == Consistency::Stale)
+    {
+        params.consistency.get_or_insert(Consistency::Stale);
+        params.min_revision = params.min_revision.max(Some(origin.revision));
+    }
     let deadline = started + params.timeout.unwrap_or(worker.shared.options.request_timeout);
     caller.identify(&worker.node, token_check(worker, route, verb, &params), deadline).await
+}
+
+/// Returns how the listing began, if the request continues one.
+fn listing_origin(route: Route, http: &HttpRequest) -> Option<Origin> {
+    if !matches!(route, Route::List | Route::Search) {
+        return None;
+    }
+    let cursor = ListParams::parse(http.uri().query()).ok()?.cursor().ok()??;
+    Some(cursor.origin)
 }
 
 fn is_public(worker: &Worker, access: Access) -> bool {

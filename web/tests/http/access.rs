@@ -238,6 +238,27 @@ fn tokens_that_cannot_be_checked_are_not_called_invalid() {
     conn.call("GET", "/status", "", None).problem(401, "unauthenticated");
 }
 
+#[test]
+fn all_pages_of_a_stale_listing_work_without_a_leader() {
+    let server = TestServer::secure(|_, _| ());
+    let token = server.token("reader", grants("admin", ""), None);
+    let mut conn = server.conn_with(&token);
+    for key in ["a", "b"] {
+        server.put(&format!("/v1/kv/{key}"), "v").ok();
+    }
+    let mut get = |path: &str| conn.call("GET", path, "", None);
+    let [stale, fresh] = ["stale", "linearizable"].map(|level| {
+        let page = get(&format!("/v1/kv?limit=1&consistency={level}")).ok();
+        page["next"].as_str().unwrap().to_owned()
+    });
+    server.fake.set(|behavior| {
+        behavior.reads_hang = true;
+        behavior.trusts_tokens = false;
+    });
+    assert_eq!(get(&format!("/v1/kv?cursor={stale}")).ok()["items"][0]["key"], "b");
+    get(&format!("/v1/kv?timeout=50ms&cursor={fresh}")).problem(503, "no_leader");
+}
+
 /// Open streams end when their token is revoked.
 #[test]
 fn streams_end_with_their_token() {
