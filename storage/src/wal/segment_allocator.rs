@@ -111,7 +111,7 @@ fn create_segments(
         match &result {
             Ok(_) => {}
             Err(error) if stop.load(Ordering::Relaxed) => log::debug!("segment {}: {error}", new.number),
-            Err(error) if lacks_space(&error) => {
+            Err(error) if lacks_space(error) => {
                 log::warn!("no space for the next segment of the Raft log: {error}");
             }
             Err(error) => {
