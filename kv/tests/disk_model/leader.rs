@@ -130,7 +130,7 @@ impl Cluster {
         let refuses_delete = voters.refuse_deletes(delete_cost(DELETED_RECORDS_MIB * MIB)).is_some();
 
         let history_bytes = match scenario.rules {
-            Rules::HistoryFollowsLeader => own.history_bytes,
+            Rules::HistoryFollowsLeader => own.room_bytes / 2,
             _ => voters.history_bytes(),
         };
         // Only the deleted values of the history take space of their own. Each exceeds the share of a node without room.
