@@ -41,7 +41,7 @@ async fn a_full_disk_pauses_the_node_and_leaves_its_ballast() {
     let sent = node.fake.batches_sent();
 
     let fault = faults.inject(FaultKind::DiskFull, LONG);
-    until("it is paused", || async { node.health("disk").await.0 == Health::Failed }).await;
+    node.until_health("disk", Health::Failed).await;
     assert_out_of_space(node.worker.submit(set("k"), within(5_000)).await.unwrap_err());
     assert_out_of_space(node.worker.accept(set("k"), within(5_000)).await.unwrap_err());
     let delete = Command::Delete { key: key("k") };
@@ -70,7 +70,8 @@ async fn a_full_disk_pauses_the_node_and_leaves_its_ballast() {
         node.events().iter().any(|event| event.component == "disk" && event.what == EventKind::Recovered)
     })
     .await;
-    assert_eq!(node.health("disk").await.0, Health::Healthy);
+    // The monitor builds its report once per tick, so the report may be older than the event.
+    node.until_health("disk", Health::Healthy).await;
     let events = node.events().into_iter().filter(|event| event.component == "disk").map(|event| event.what);
     let expected = [EventKind::ReadOnly, EventKind::Failed, EventKind::Recovered];
     assert_eq!(events.collect::<Vec<_>>(), expected);
