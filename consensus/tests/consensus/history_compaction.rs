@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vaultdb_consensus::HistoryOptions;
 use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan};
-use vaultdb_kit::disks::{keep_free, RESERVE_BYTES};
+use vaultdb_kit::disks::keep_room;
 use vaultdb_kv::{unix_ms, ApplyResult, Command, Refusal};
 
 const VALUE_BYTES: usize = 500_000;
@@ -46,7 +46,7 @@ async fn a_regular_client_keeps_its_history_across_restarts_until_the_disk_needs
     }
     // The history may take half of the room, so 12 of these values stay.
     for disk in cluster.disk_budgets.values() {
-        keep_free(disk, RESERVE_BYTES + disk.store().headroom_bytes + 24 * VALUE_BYTES as u64);
+        keep_room(disk, 24 * VALUE_BYTES as u64);
     }
     let mut last = 0;
     for _ in 0..20 {

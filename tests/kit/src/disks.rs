@@ -18,10 +18,21 @@ pub fn set_free(disk: &DiskBudget, free_bytes: u64) {
 
 /// Measures the same free space again whenever the node asks for it, however much it writes.
 pub fn keep_free(disk: &Arc<DiskBudget>, free_bytes: u64) {
-    set_free(disk, free_bytes);
+    keep_measuring(disk, move |disk| set_free(disk, free_bytes));
+}
+
+/// Like [`keep_free`], but keeps the room for values. That excludes the headroom of the store, which grows with each write.
+pub fn keep_room(disk: &Arc<DiskBudget>, room_bytes: u64) {
+    keep_measuring(disk, move |disk| {
+        set_free(disk, RESERVE_BYTES + disk.store().headroom_bytes + room_bytes)
+    });
+}
+
+fn keep_measuring(disk: &Arc<DiskBudget>, measure: impl Fn(&DiskBudget) + Send + 'static) {
+    measure(disk);
     let watched = Arc::downgrade(disk);
     let watcher = std::thread::spawn(move || {
-        while let Some(()) = watched.upgrade().map(|disk| set_free(&disk, free_bytes)) {
+        while let Some(()) = watched.upgrade().map(|disk| measure(&disk)) {
             std::thread::park_timeout(std::time::Duration::from_secs(1));
         }
     });
