@@ -27,12 +27,12 @@ use vaultdb_kv::NodeMode;
 use crate::cluster_settings::local_settings;
 use crate::continuous_backup::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
-use crate::disk_wait::until_space;
+use crate::disk_wait::{release_ballast, until_space};
 use crate::etcd_mode::{refuse_directory_of_etcd, EtcdSetup};
 use crate::failure::Failure;
 use crate::logging::start_logging;
 use crate::memory::Memory;
-use crate::node_options::{log_options, store_options, NodeSetup};
+use crate::node_options::{disk_settings, log_options, store_options, NodeSetup};
 use crate::panics::exit_on_fatal_panics;
 use crate::parent_process::exit_with_parent;
 use crate::security::{print_first_steps, Mode, Security};
@@ -83,6 +83,11 @@ pub fn run_prepared(
         true => None,
         false => Some(runtime.block_on(until_space(|| DataDirLock::pin(&mut config.data_dir)))?),
     };
+    if let Some(data_dir) = config.disk_dir() {
+        if let Err(error) = release_ballast(&data_dir, &disk_settings(&config)) {
+            log::warn!("disk: cannot release a part of the ballast file: {error}");
+        }
+    }
     let mode = match config.mode {
         NodeMode::Etcd => Mode::Plain,
         NodeMode::Native => Mode::of(&config, store_options(shares), log_options(&config, shares))?,

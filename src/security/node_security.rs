@@ -1,14 +1,13 @@
 //! What a node of a secure cluster proves its identity with, and by what it verifies others.
 
 use std::fs;
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use vaultdb_client::Credentials;
 use vaultdb_config::{jwt_issuers, Config};
 use vaultdb_edge::{CertificateRules, JwtVerifier};
 use vaultdb_kv::{unix_ms, ClusterSecrets, NodeId};
-use vaultdb_storage::{is_disk_full, write_atomic, StorageError};
+use vaultdb_storage::write_atomic;
 use vaultdb_tls::{Certificates, ClientTrust};
 use vaultdb_web::WebSecurity;
 
@@ -50,7 +49,9 @@ impl Security {
         let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref()).map_err(Failure::usage)?;
         let client_certificates = CertificateRules::optional(trust, config.client_cert_grants);
         if authority_file.is_some() {
-            until_space(|| write_authority(&config.data_dir, &certificates)).await.map_err(Failure::other)?;
+            let authority = certificates.authority_pem();
+            let write = || write_atomic(&config.data_dir, AUTHORITY_FILE, authority.as_bytes());
+            until_space(write).await.map_err(Failure::other)?;
         }
         let cluster_secrets = Arc::new(secrets);
         Ok(Some(Self {
@@ -82,15 +83,6 @@ impl Security {
             authority_pin: self.certificates.authority_pin(),
             authority_pem: self.certificates.authority_pem(),
         }
-    }
-}
-
-/// A node must also start on a full disk. The file of an earlier start then stays: it has another serial number, but the same key, because
-/// a new secret would have needed space before.
-fn write_authority(data_dir: &Path, certificates: &Certificates) -> Result<(), StorageError> {
-    match write_atomic(data_dir, AUTHORITY_FILE, certificates.authority_pem().as_bytes()) {
-        Err(error) if is_disk_full(&error) && data_dir.join(AUTHORITY_FILE).exists() => Ok(()),
-        written => written,
     }
 }
 

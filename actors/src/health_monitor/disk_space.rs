@@ -2,13 +2,12 @@
 //!
 //! This runs on its own thread, because measuring can wait for the disk.
 
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::thread::{park_timeout, sleep, JoinHandle};
 use std::time::{Duration, Instant};
 
-use vaultdb_kv::disk::{ballast_at_start, Cause};
+use vaultdb_kv::disk::Cause;
 use vaultdb_kv::units::show_size;
 use vaultdb_kv::{DiskPlan, DiskState};
 use vaultdb_storage::{measure_volume, Ballast};
@@ -36,9 +35,6 @@ impl DiskSpaceWatch {
     /// if the node has no disk, or the thread could not be started.
     pub fn start(node: &Arc<NodeState>) -> Option<Self> {
         let mut watch = Watch::new(node.clone(), node.options.space.clone()?);
-        if let Err(error) = watch.make_room_to_start() {
-            log::warn!("disk: cannot release a part of the ballast file: {error}");
-        }
         watch.check();
 
         let stop = Arc::new(AtomicBool::new(false));
@@ -83,15 +79,6 @@ impl Watch {
         let ballast = Ballast::of(&options.data_dir);
         let reported = Some(DiskState::Open);
         Self { node, options, ballast, reported, has_ballast_failed: false, history_reported_at: None }
-    }
-
-    /// The store must not be open yet.
-    fn make_room_to_start(&self) -> io::Result<()> {
-        let volume = measure_volume(&self.options.data_dir)?;
-        match ballast_at_start(&self.options.settings, volume) {
-            bytes if bytes < volume.ballast_bytes => self.ballast.resize(bytes),
-            _ => Ok(()),
-        }
     }
 
     fn run(&mut self, stopped: &AtomicBool) {

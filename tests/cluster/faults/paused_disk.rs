@@ -51,12 +51,16 @@ fn a_start_without_any_space_waits_and_says_so() {
 fn a_secure_node_starts_on_a_full_disk() {
     let secrets = tempfile::tempdir().unwrap();
     let file = secrets.path().join("secret");
-    std::fs::write(&file, "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=").unwrap();
+    let old_secret = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
+    let new_secret = "7hWn2Kc9vRb4Xe1sLq8uZt5yAm3oDf6gJi0pNw/HkTE=";
+    std::fs::write(&file, old_secret).unwrap();
     let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
     let node = &mut nodes.cluster.nodes[0];
     node.env.push(("VAULTDB_CLUSTER_SECRET_FILE", file.to_str().unwrap().into()));
+    let ballast = node.data.join("ballast");
+    let authority = node.data.join("ca.pem");
+    let authorities = || std::fs::read_to_string(&authority).unwrap().matches("BEGIN CERTIFICATE").count();
     let restart_on_full_disk = |nodes: &mut Nodes| {
-        nodes.cluster.kill9(0);
         nodes.disks[0].leave(0);
         nodes.cluster.restart(0);
     };
@@ -68,14 +72,21 @@ fn a_secure_node_starts_on_a_full_disk() {
         });
     };
 
-    // The first secure start has to store the secret.
+    // Without a ballast, the start cannot store the secret.
+    nodes.cluster.kill9(0);
+    std::fs::remove_file(&ballast).unwrap();
     restart_on_full_disk(&mut nodes);
     wait_for(&mut nodes, "waiting for disk space", 1);
     nodes.disks[0].clear();
     wait_for(&mut nodes, "ready: https://", 1);
+    assert_eq!(authorities(), 1);
 
+    // The ballast has grown back before the node is ready. Its space takes the new secret and the new authority.
+    nodes.cluster.kill9(0);
+    std::fs::write(&file, format!("{old_secret}\n{new_secret}\n")).unwrap();
     restart_on_full_disk(&mut nodes);
     wait_for(&mut nodes, "ready: https://", 2);
+    assert_eq!(authorities(), 2);
 }
 
 #[test]
