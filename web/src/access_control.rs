@@ -88,6 +88,7 @@ pub(crate) async fn authenticate(
         listing_origin(route, http).filter(|origin| origin.consistency == Consistency::Stale)
     {
         params.consistency.get_or_insert(Consistency::Stale);
+        // A node that lags behind the revision of the listing needs a leader for the page, and so for the token, too.
         params.min_revision = params.min_revision.max(Some(origin.revision));
     }
     let deadline = started + params.timeout.unwrap_or(worker.shared.options.request_timeout);
@@ -99,7 +100,9 @@ fn listing_origin(route: Route, http: &HttpRequest) -> Option<Origin> {
     if !matches!(route, Route::List | Route::Search) {
         return None;
     }
-    let cursor = ListParams::parse(http.uri().query()).ok()?.cursor().ok()??;
+    // The handler reports a malformed query or cursor.
+    let params = ListParams::parse(http.uri().query()).ok()?;
+    let cursor = params.cursor().unwrap_or_default()?;
     Some(cursor.origin)
 }
 

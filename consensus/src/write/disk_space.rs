@@ -56,7 +56,8 @@ impl SpaceAdmission {
         }
     }
 
-    /// Waits for the reports of a majority, for the measurement of the writes in flight, or for the successor of a paused leader.
+    /// Waits for the reports of a majority, for the measurement of the writes in flight, or for the successor of a paused leader. Returns
+    /// `None` if this node does not lead, so that the proposal goes on and is refused in the usual way.
     async fn reserve(
         &self,
         commands: &[SharedCommand],
@@ -72,7 +73,7 @@ impl SpaceAdmission {
             while self.context.is_leader() {
                 match self.ledger.reserve(&costs, Instant::now()) {
                     Admission::Decided(reservation) => return Ok(Some(reservation)),
-                    // A leader without a majority is none to its clients. Their writes are repeated until their deadlines.
+                    // The write has reached no log. With this error, the dispatcher repeats it until its deadline.
                     Admission::NoMajority => return Err(ProposeError::NotLeader),
                     Admission::Wait => sleep(REPORT_POLL).await,
                 }

@@ -43,7 +43,7 @@ struct Account {
     measured_bytes: BTreeMap<NodeId, u64>,
     /// The other voters that have responded to the last question.
     reports: BTreeMap<NodeId, SpaceReport>,
-    /// The other voters that have not. A voter that is in neither list has yet to respond to its first question.
+    /// The other voters that have failed to respond to it. A voter is in neither list while its first question is open.
     silent: BTreeSet<NodeId>,
     /// The cost of the recent deletes, and when the first of them was admitted.
     deleting: Option<(u64, Instant)>,
@@ -127,8 +127,8 @@ impl SpaceLedger {
                 return Admission::NoMajority;
             }
             // A voter that has yet to respond may have the space that the others lack.
-            let has_all_responses = reported.len() + account.silent.len() >= voters.count;
-            let is_informed = voters.have_majority() && (refusals.is_empty() || has_all_responses);
+            let has_asked_all = reported.len() + account.silent.len() >= voters.count;
+            let is_informed = voters.have_majority() && (refusals.is_empty() || has_asked_all);
             let fits = value_bytes == 0 || voters.fit_beside_those_in_flight(value_bytes);
             // Equal disks fill together, so the others may have become tight since they reported.
             if !is_informed || !fits || (value_bytes > 0 && !own.is_open()) {
@@ -235,7 +235,7 @@ impl SpaceLedger {
 fn fits_on_leader(own: &DiskPlan, in_flight_bytes: u64, value_bytes: u64, total_bytes: u64) -> bool {
     match own.state {
         DiskState::Open => true,
-        // The leader always keeps its headroom, because a wait for its successor is short.
+        // Unlike a follower, the leader takes no values into its headroom. They can wait the moment until it has a successor.
         DiskState::Tight => {
             value_bytes == 0 || value_bytes.saturating_add(in_flight_bytes) <= own.entry_bytes_while_freeing
         }
