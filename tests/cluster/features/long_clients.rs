@@ -178,6 +178,8 @@ async fn a_listing_outlives_its_node_but_not_its_revision() {
         assert_eq!(rest_of(listing.unwrap()).await, Ok(count));
     }
     db.compact(revision).await.unwrap();
+    // A later page is a stale read, so a follower serves it until it has applied the compaction.
+    cluster.wait_converged();
     assert_eq!(rest_of(late).await, Err(Some("compacted".into())));
 }
 
