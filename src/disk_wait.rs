@@ -1,5 +1,4 @@
-//! Gives a start the space of the ballast, and lets its first steps wait if that is not enough. From the opening of the data on,
-//! `vaultdb_consensus::bootstrap` does the waiting.
+//! Finds disk space for the first steps of a start: in the ballast, or by waiting. `vaultdb_consensus::bootstrap` waits in the later steps.
 
 use std::fmt::Display;
 use std::io;
@@ -8,16 +7,19 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use vaultdb_kv::disk::{ballast_at_start, DiskSettings};
+use vaultdb_kv::units::show_size;
 use vaultdb_storage::{is_disk_full, measure_volume, Ballast};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Releases a part of the ballast if the disk is full. A start calls this once it holds the lock, before it writes any other file.
-pub fn release_ballast(data_dir: &Path, settings: &DiskSettings) -> io::Result<()> {
+/// Releases a part of the ballast if the disk is full. The caller must hold the lock of the data directory.
+pub fn make_room_to_start(data_dir: &Path, settings: &DiskSettings) -> io::Result<()> {
     let volume = measure_volume(data_dir)?;
     let kept_bytes = ballast_at_start(settings, volume);
     if kept_bytes < volume.ballast_bytes {
         Ballast::of(data_dir).resize(kept_bytes)?;
+        let released = show_size(volume.ballast_bytes - kept_bytes);
+        log::warn!("disk: the disk is full, so this start has released {released} of the ballast file");
     }
     Ok(())
 }

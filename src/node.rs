@@ -27,7 +27,7 @@ use vaultdb_kv::NodeMode;
 use crate::cluster_settings::local_settings;
 use crate::continuous_backup::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
-use crate::disk_wait::{release_ballast, until_space};
+use crate::disk_wait::{make_room_to_start, until_space};
 use crate::etcd_mode::{refuse_directory_of_etcd, EtcdSetup};
 use crate::failure::Failure;
 use crate::logging::start_logging;
@@ -83,11 +83,6 @@ pub fn run_prepared(
         true => None,
         false => Some(runtime.block_on(until_space(|| DataDirLock::pin(&mut config.data_dir)))?),
     };
-    if let Some(data_dir) = config.disk_dir() {
-        if let Err(error) = release_ballast(&data_dir, &disk_settings(&config)) {
-            log::warn!("disk: cannot release a part of the ballast file: {error}");
-        }
-    }
     let mode = match config.mode {
         NodeMode::Etcd => Mode::Plain,
         NodeMode::Native => Mode::of(&config, store_options(shares), log_options(&config, shares))?,
@@ -131,7 +126,7 @@ async fn serve(
     let config = setup.config;
     let mut signalled = pin!(signalled()?);
     let security = tokio::select! {
-        security = Security::start(mode, config) => security?,
+        security = prepare_directory(mode, config) => security?,
         () = &mut signalled => return Ok(()),
     };
     let setup = NodeSetup { security: security.as_ref(), ..setup };
@@ -166,6 +161,19 @@ async fn serve(
         return Err(start_again());
     }
     Ok(())
+}
+
+/// Reads and checks the files that the settings name, and only then writes. So a start that fails on a mistake keeps its ballast.
+async fn prepare_directory(mode: Mode, config: &Config) -> Result<Option<Security>, Failure> {
+    let is_legacy = mode == Mode::Legacy;
+    let security = Security::load(mode, config).await?;
+    if let Some(data_dir) = config.disk_dir() {
+        if let Err(error) = make_room_to_start(&data_dir, &disk_settings(config)) {
+            log::warn!("disk: cannot release a part of the ballast file: {error}");
+        }
+    }
+    Security::save(security.as_ref(), is_legacy, config).await?;
+    Ok(security)
 }
 
 /// Lets the node serve clients. Returns if it has to give up its cluster and start again.

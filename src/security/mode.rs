@@ -7,7 +7,6 @@ use vaultdb_consensus::wal_dir;
 use vaultdb_kv::{ClusterSecret, ClusterSecrets, JoinToken};
 use vaultdb_storage::{LogOptions, StoreOptions};
 
-use crate::disk_wait::until_space;
 use crate::failure::Failure;
 use crate::security::cluster_secret::{fetch, is_used_by_a_member, load, store, Loaded};
 use crate::security::directory_age::{predates_security, record_age};
@@ -54,21 +53,8 @@ impl Mode {
         Ok(mode)
     }
 
-    /// The cluster secret, stored in the data directory; `None` for a plain node. Waits until a member answers.
-    ///
-    /// # Errors
-    /// If the secret cannot be created, fetched or stored.
-    pub async fn obtain_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
-        if self == Mode::Legacy {
-            keep_plain(config, true);
-            return Ok(None);
-        }
-        let secrets = self.find_secrets(config).await?;
-        until_space(|| keep_secrets(config, secrets.as_ref())).await?;
-        Ok(secrets)
-    }
-
-    /// Like [`Mode::obtain_secrets`], but leaves the data directory alone: [`keep_secrets`] must follow.
+    /// Returns the cluster secrets, or `None` for a plain node. A node that joins waits until a member responds. This leaves the data
+    /// directory alone, so [`keep_secrets`] must follow.
     ///
     /// # Errors
     /// If the secret cannot be created or fetched.
@@ -112,7 +98,7 @@ pub fn keep_secrets(config: &Config, secrets: Option<&ClusterSecrets>) -> Result
     store(config, secrets)
 }
 
-fn keep_plain(config: &Config, is_legacy: bool) {
+pub(super) fn keep_plain(config: &Config, is_legacy: bool) {
     if !config.inmem {
         stored_secret::forget(&config.data_dir);
     }

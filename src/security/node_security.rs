@@ -14,7 +14,7 @@ use vaultdb_web::WebSecurity;
 use crate::disk_wait::until_space;
 use crate::failure::Failure;
 use crate::security::directory_age::AUTHORITY_FILE;
-use crate::security::mode::{is_member, Mode};
+use crate::security::mode::{is_member, keep_plain, keep_secrets, Mode};
 use crate::security::own_certificate::own_certificate;
 
 /// By these, commands on the same machine reach the node.
@@ -33,26 +33,17 @@ pub struct Security {
 }
 
 impl Security {
-    /// `None` for a plain node. A node that joins waits until a member answers.
-    pub async fn start(mode: Mode, config: &Config) -> Result<Option<Self>, Failure> {
-        // A wrong file must not cost a new node the first steps, which it prints only with a new secret.
+    /// Returns `None` for a plain node. A node that joins waits until a member responds.
+    ///
+    /// This writes nothing. So a wrong file does not cost a new node the first steps, which it prints only with a new secret.
+    pub async fn load(mode: Mode, config: &Config) -> Result<Option<Self>, Failure> {
         let jwt = jwt_verifier(config)?;
         let is_founder = mode == Mode::Found;
-        let authority_file = config.disk_dir().map(|dir| dir.join(AUTHORITY_FILE));
-        let Some(secrets) = mode.obtain_secrets(config).await? else {
-            // Commands on this machine would use TLS. Usually there is no such file.
-            let _ = authority_file.map(fs::remove_file);
-            return Ok(None);
-        };
+        let Some(secrets) = mode.find_secrets(config).await? else { return Ok(None) };
         let certificates =
             Certificates::new(&secrets, &hosts(config), own_certificate(config)).map_err(Failure::usage)?;
         let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref()).map_err(Failure::usage)?;
         let client_certificates = CertificateRules::optional(trust, config.client_cert_grants);
-        if authority_file.is_some() {
-            let authority = certificates.authority_pem();
-            let write = || write_atomic(&config.data_dir, AUTHORITY_FILE, authority.as_bytes());
-            until_space(write).await.map_err(Failure::other)?;
-        }
         let cluster_secrets = Arc::new(secrets);
         Ok(Some(Self {
             cluster_secrets,
@@ -62,6 +53,25 @@ impl Security {
             is_founder,
             node_id: Arc::default(),
         }))
+    }
+
+    /// Writes the secrets and the authority to the data directory, or records there that the node is plain.
+    pub async fn save(security: Option<&Self>, is_legacy: bool, config: &Config) -> Result<(), Failure> {
+        let Some(security) = security else {
+            keep_plain(config, is_legacy);
+            if let Some(data_dir) = config.disk_dir() {
+                // Commands on this machine would use TLS. Usually there is no such file.
+                let _ = fs::remove_file(data_dir.join(AUTHORITY_FILE));
+            }
+            return Ok(());
+        };
+        until_space(|| keep_secrets(config, Some(&security.cluster_secrets))).await?;
+        if let Some(data_dir) = config.disk_dir() {
+            let authority = security.certificates.authority_pem();
+            let write = || write_atomic(&data_dir, AUTHORITY_FILE, authority.as_bytes());
+            until_space(write).await.map_err(Failure::other)?;
+        }
+        Ok(())
     }
 
     /// For requests to other members.

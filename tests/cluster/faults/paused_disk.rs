@@ -81,8 +81,16 @@ fn a_secure_node_starts_on_a_full_disk() {
     wait_for(&mut nodes, "ready: https://", 1);
     assert_eq!(authorities(), 1);
 
-    // The ballast has grown back before the node is ready. Its space takes the new secret and the new authority.
+    // The ballast has grown back before the node is ready. A start that fails on a mistake does not spend it.
     nodes.cluster.kill9(0);
+    let ballast_bytes = std::fs::metadata(&ballast).unwrap().len();
+    nodes.cluster.nodes[0].env.push(("VAULTDB_TLS_CLIENT_CA", "missing.pem".into()));
+    restart_on_full_disk(&mut nodes);
+    assert_eq!(nodes.cluster.nodes[0].reap(LIMIT).code, Some(2));
+    assert_eq!(std::fs::metadata(&ballast).unwrap().len(), ballast_bytes);
+    nodes.cluster.nodes[0].env.pop();
+
+    // The space of the ballast takes a new secret and its authority.
     std::fs::write(&file, format!("{old_secret}\n{new_secret}\n")).unwrap();
     restart_on_full_disk(&mut nodes);
     wait_for(&mut nodes, "ready: https://", 2);
