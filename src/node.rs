@@ -163,7 +163,8 @@ async fn serve(
     Ok(())
 }
 
-/// Reads and checks the files that the settings name, and only then writes. So a start that fails on a mistake keeps its ballast.
+/// Reads and checks the security files, and only then writes. So a start that fails on a mistake keeps its ballast. A node that joins
+/// waits here for the cluster secret.
 async fn prepare_directory(mode: Mode, config: &Config) -> Result<Option<Security>, Failure> {
     let is_legacy = mode == Mode::Legacy;
     let security = Security::load(mode, config).await?;

@@ -54,7 +54,7 @@ impl Mode {
     }
 
     /// Returns the cluster secrets, or `None` for a plain node. A node that joins waits until a member responds. This leaves the data
-    /// directory alone, so [`keep_secrets`] must follow.
+    /// directory alone, so the caller must store the result.
     ///
     /// # Errors
     /// If the secret cannot be created or fetched.

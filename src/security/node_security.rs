@@ -35,7 +35,7 @@ pub struct Security {
 impl Security {
     /// Returns `None` for a plain node. A node that joins waits until a member responds.
     ///
-    /// This writes nothing. So a wrong file does not cost a new node the first steps, which it prints only with a new secret.
+    /// This writes nothing. A founder prints its tokens only with a new secret, so a start that fails here must not store one.
     pub async fn load(mode: Mode, config: &Config) -> Result<Option<Self>, Failure> {
         let jwt = jwt_verifier(config)?;
         let is_founder = mode == Mode::Found;
