@@ -171,8 +171,11 @@ proptest! {
     fn the_shares_fit_together(measured in open_disk(), permille in 0..1_000_u64) {
         let used_bytes = measured.volume.free_bytes / 1_000 * permille;
         let plan = after_using(&measured, used_bytes);
+        // A paused node sets no limit for the history. It stores no entry, so its free space stands in for that share.
+        let is_paused = plan.state == DiskState::Paused;
+        let history_bytes = if is_paused { plan.free_bytes } else { plan.history_bytes };
         let shares = [
-            plan.history_bytes.min(plan.free_bytes),
+            history_bytes,
             plan.garbage_bytes,
             plan.scrub_bytes,
             plan.scratch_bytes,
