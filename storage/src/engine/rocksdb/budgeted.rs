@@ -7,7 +7,7 @@
 //! disk full, it keeps a stalled write until there is space, and reports nothing. Such a write could not be ended, and would keep the
 //! database from being removed.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,8 @@ pub(crate) struct BudgetedDb {
     write_options: WriteOptions,
     pub(crate) disk: Arc<DiskBudget>,
     is_abandoned: AtomicBool,
+    /// What was written since the last report of [`Self::report_space_if_due`].
+    unreported_bytes: AtomicU64,
     /// The error of a write that has given up waiting for space.
     given_up: OnceLock<StorageError>,
 }
@@ -56,6 +58,7 @@ impl BudgetedDb {
             write_options,
             disk: Arc::default(),
             is_abandoned: false.into(),
+            unreported_bytes: 0.into(),
             given_up: OnceLock::new(),
         }
     }
@@ -92,7 +95,22 @@ impl BudgetedDb {
 
     /// Calls `encode` for each attempt, because a write consumes its batch even if it fails.
     pub(super) fn write_with(&self, encode: impl Fn() -> WriteBatch) -> Result<(), StorageError> {
-        self.retry(|| self.write_after_stall(&encode))
+        self.retry(|| self.write_after_stall(&encode))?;
+        self.report_space_if_due()
+    }
+
+    /// Has the disk planned anew each time that the database has written as much as one compaction.
+    ///
+    /// The regular report comes once a second, and a burst can fill a small disk sooner. The plan would then keep too little headroom,
+    /// and would let a snapshot keep files for which there is no room.
+    fn report_space_if_due(&self) -> Result<(), StorageError> {
+        if self.unreported_bytes.load(Ordering::Relaxed) < self.disk.plan().compaction_bytes {
+            return Ok(());
+        }
+        self.unreported_bytes.store(0, Ordering::Relaxed);
+        self.disk.set_store(self.space()?);
+        self.disk.wake_watcher();
+        Ok(())
     }
 
     fn write_after_stall(&self, encode: &dyn Fn() -> WriteBatch) -> Result<(), StorageError> {
@@ -111,7 +129,10 @@ impl BudgetedDb {
     }
 
     fn try_write(&self, batch: WriteBatch) -> Result<(), rocksdb::Error> {
-        self.db.write_opt(batch, &self.write_options)
+        let bytes = batch.size_in_bytes() as u64;
+        self.db.write_opt(batch, &self.write_options)?;
+        self.unreported_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
     }
 
     pub(crate) fn flush(&self) -> Result<(), StorageError> {
@@ -218,6 +239,7 @@ mod tests {
 
     use rocksdb::CompactionDecision;
     use tempfile::TempDir;
+    use vaultdb_kv::disk::{DiskSettings, Volume};
 
     use super::super::settings;
     use super::*;
@@ -274,6 +296,26 @@ mod tests {
             let outcome = self.begin_write();
             assert!(matches!(outcome.recv_timeout(40 * STALL_PAUSE), Err(RecvTimeoutError::Timeout)));
             outcome
+        }
+    }
+
+    #[test]
+    fn the_plan_learns_of_a_burst_while_it_lasts() {
+        const BATCH_BYTES: u64 = 100 << 10;
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = settings::options(&StoreOptions::default());
+        options.create_if_missing(true);
+        let db = BudgetedDb::new(DB::open(&options, dir.path()).unwrap());
+        let settings = DiskSettings { free_bytes_min: 1 << 20, ballast_bytes: 0, quota_bytes: None };
+        let volume = Volume { total_bytes: 64 << 20, free_bytes: 64 << 20, ..Volume::default() };
+        let lag_bytes_max = db.disk.measure(&settings, volume).compaction_bytes;
+
+        for batches in 1..=50_u64 {
+            let mut batch = WriteBatch::default();
+            batch.put(batches.to_be_bytes(), vec![0; BATCH_BYTES as usize]);
+            db.write_batch(&batch).unwrap();
+            let known_bytes = db.disk.store().bytes;
+            assert!(known_bytes + lag_bytes_max >= batches * BATCH_BYTES, "{known_bytes} after {batches}");
         }
     }
 
