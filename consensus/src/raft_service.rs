@@ -16,7 +16,7 @@ use openraft::raft::{
 };
 use openraft::RaftState;
 use tokio::sync::oneshot;
-use vaultdb_kv::disk::{snapshot_cost, write_cost};
+use vaultdb_kv::disk::{snapshot_cost, Booking};
 use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::log::{LogStore, Payload};
 use vaultdb_storage::LogId;
@@ -138,8 +138,9 @@ impl PeerService for Running {
         if !append.entries.is_empty() && !self.proposer.backlog.log_has_room() {
             return Ok(Either::Left(ready(Response::Refused("the disk is behind".into()))));
         }
+        let booking = if append.entries.is_empty() { None } else { self.book_space(&append) };
         // openraft still gets the rest of the append. A conflict then tells a new leader where this log ends.
-        let lacks_space = !append.entries.is_empty() && !self.reserve_space(&append);
+        let lacks_space = !append.entries.is_empty() && booking.is_none();
         if lacks_space {
             append.entries.clear();
         }
@@ -160,6 +161,8 @@ impl PeerService for Running {
                 Some(result) => result,
                 None => call.await,
             };
+            // The entries are in the log now, so the next measurement shows them.
+            drop(booking);
             match result {
                 Ok(answer) => {
                     // The sender does not lead if there is a higher vote.
@@ -238,24 +241,24 @@ impl Running {
         self.space.admit(commands, deadline, |admitted| self.early_ack.accept(admitted, deadline)).await
     }
 
-    /// Books the space for the entries, or returns `false` if it is missing. A follower takes all entries or none, whatever they contain.
-    fn reserve_space(&self, append: &Append) -> bool {
-        if failpoint::is_on("tight-follower-refuses") && !self.context.disk_budget.plan().is_open() {
-            return false;
+    /// Books the space for the entries, or returns `None` if it is missing. A follower takes all entries or none, whatever they contain.
+    fn book_space(&self, append: &Append) -> Option<Booking> {
+        let disk = &self.context.disk_budget;
+        if failpoint::is_on("tight-follower-refuses") && !disk.plan().is_open() {
+            return None;
         }
-        let mut unapplied_bytes = 0;
+        let mut unstored_bytes = 0;
+        let mut has_unapplied = false;
         // A follower that catches up can log much faster than it applies. Uncommitted entries may need this append to be applied at all.
         if let Some(prev) = append.prev.filter(|_| append.prev < append.leader_commit) {
             let applied = *self.context.applied.borrow();
-            unapplied_bytes = self.log.bytes_after(applied).saturating_sub(self.log.bytes_after(prev.index));
+            let stored = disk.stored_index().unwrap_or(applied);
+            unstored_bytes = self.log.bytes_after(stored).saturating_sub(self.log.bytes_after(prev.index));
+            has_unapplied = applied < prev.index;
         }
-        let disk = &self.context.disk_budget;
         let bytes = append.entries.iter().map(|(_, payload)| payload.weight() as u64).sum();
-        let has_space = disk.takes_entries(bytes, unapplied_bytes, || self.context.is_freeing_space());
-        if has_space {
-            disk.note_admitted(write_cost(bytes));
-        }
-        has_space
+        // A delete may be among the entries that are not applied yet.
+        disk.book_entries(bytes, unstored_bytes, || has_unapplied || self.context.is_freeing_space())
     }
 
     async fn answer_other(&self, caller: Caller, request: Request) -> Response {

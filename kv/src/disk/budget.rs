@@ -45,6 +45,9 @@ struct State {
     admitted_bytes: u64,
     /// The part of `admitted_bytes` that came after the last measurement.
     unmeasured_bytes: u64,
+    /// The cost of all [`Booking`]s.
+    booked_bytes: u64,
+    stored_index: Option<u64>,
     recent_room: RecentRoom,
     discarded_history: Option<Revision>,
 }
@@ -57,6 +60,21 @@ impl Drop for SpaceWait<'_> {
     fn drop(&mut self) {
         self.0.state().waiting_writes -= 1;
         self.0.wake_watcher();
+    }
+}
+
+/// The space for entries that are on their way to a follower's log. No measurement shows them before they are there.
+#[derive(Debug)]
+pub struct Booking {
+    budget: Arc<DiskBudget>,
+    cost_bytes: u64,
+}
+
+impl Drop for Booking {
+    fn drop(&mut self) {
+        let mut state = self.budget.state();
+        state.booked_bytes -= self.cost_bytes;
+        self.budget.count_admitted(&mut state, self.cost_bytes);
     }
 }
 
@@ -97,6 +115,7 @@ impl DiskBudget {
         state.plan = Some(plan);
         state.generation += 1;
         state.unmeasured_bytes = 0;
+        state.stored_index = state.store.applied_index;
         plan
     }
 
@@ -133,25 +152,49 @@ impl DiskBudget {
         Some(Shortage::new(self.node.clone(), plan.free_bytes, plan.open_at_bytes))
     }
 
-    /// Returns whether a follower may store entries of this size, whatever they contain. `unapplied_bytes` of its log are still to be
-    /// applied.
-    pub fn takes_entries(&self, bytes: u64, unapplied_bytes: u64, is_freeing: impl FnOnce() -> bool) -> bool {
-        let state = self.state();
-        let Some(DiskPlan { entry_bytes, entry_bytes_while_freeing, .. }) = state.plan else { return true };
-        // A measurement sees only the log's copy of an entry that is not applied yet.
-        let due_bytes = state.unmeasured_bytes + write_cost(unapplied_bytes) - unapplied_bytes;
-        drop(state);
-        if due_bytes + write_cost(bytes) <= entry_bytes_while_freeing {
-            return true;
-        }
-        // The others may have freed the space of a delete a moment sooner, and now take new values. Those must wait here until this
-        // node has freed it, too. That delete may also be among the entries that are not applied yet.
-        due_bytes < entry_bytes && unapplied_bytes == 0 && !is_freeing()
+    /// Returns the last log index that the store had when it reported its space for the present plan.
+    pub fn stored_index(&self) -> Option<u64> {
+        self.state().stored_index
     }
 
-    /// Counts the cost of entries that are on their way to the log, so that a burst cannot fill the disk between two measurements.
+    /// Books the space for entries of this size on a follower, whatever they contain. Returns `None` if it is missing.
+    ///
+    /// `unstored_bytes` is the size of the committed entries in the log after [`Self::stored_index`].
+    pub fn book_entries(
+        self: &Arc<Self>,
+        bytes: u64,
+        unstored_bytes: u64,
+        may_be_freeing: impl FnOnce() -> bool,
+    ) -> Option<Booking> {
+        let cost_bytes = write_cost(bytes);
+        let state = self.state();
+        let DiskPlan { entry_bytes, entry_bytes_while_freeing, .. } =
+            state.plan.unwrap_or(DiskPlan::UNLIMITED);
+        // Of an entry that the store does not have yet, a measurement sees only the copy in the log.
+        let due_bytes =
+            state.booked_bytes + state.unmeasured_bytes + write_cost(unstored_bytes) - unstored_bytes;
+        drop(state);
+
+        // The leader does not split an append, so a follower must at last take one that is larger than its space. It then pauses, and
+        // gets a snapshot.
+        let fits_above_floor = due_bytes + cost_bytes <= entry_bytes || (due_bytes == 0 && entry_bytes > 0);
+        // The others may have freed the space of a delete a moment sooner, and now take new values. Those must stay out of the headroom
+        // until this node has freed it, too.
+        let fits =
+            due_bytes + cost_bytes <= entry_bytes_while_freeing || (fits_above_floor && !may_be_freeing());
+        if !fits {
+            return None;
+        }
+        self.state().booked_bytes += cost_bytes;
+        Some(Booking { budget: self.clone(), cost_bytes })
+    }
+
+    /// Counts the cost of new entries, so that a burst cannot fill the disk between two measurements.
     pub fn note_admitted(&self, cost_bytes: u64) {
-        let mut state = self.state();
+        self.count_admitted(&mut self.state(), cost_bytes);
+    }
+
+    fn count_admitted(&self, state: &mut State, cost_bytes: u64) {
         state.admitted_bytes += cost_bytes;
         state.unmeasured_bytes += cost_bytes;
         if state.plan.as_ref().is_some_and(|plan| state.unmeasured_bytes > plan.entry_bytes_while_freeing / 2)
@@ -245,29 +288,50 @@ mod tests {
 
     #[test]
     fn a_follower_stops_before_a_burst_or_a_backlog_reaches_the_floor() {
-        let budget = DiskBudget::default();
-        assert!(budget.takes_entries(1, 1 << 40, || false), "the disk is not measured yet");
+        let budget = Arc::<DiskBudget>::default();
+        let book = |bytes, unstored_bytes| budget.book_entries(bytes, unstored_bytes, || false);
+        assert!(book(1, 1 << 40).is_some(), "the disk is not measured yet");
         measure(&budget, 55);
-        assert!(budget.takes_entries(1, 14 * MIB, || false) && !budget.takes_entries(1, 15 * MIB, || false));
-        budget.note_admitted(27 * MIB);
-        assert!(budget.takes_entries(1, 0, || false));
-        budget.note_admitted(3 * MIB);
-        assert!(!budget.takes_entries(1, 0, || false));
+        assert!(book(1, 15 * MIB).is_none() && book(1, 14 * MIB).is_some());
+        assert!(book(9 * MIB, 0).is_some());
+        assert!(book(MIB, 0).is_none(), "the last entries are not measured yet");
         measure(&budget, 45);
-        assert!(budget.takes_entries(1, 0, || false));
+        assert!(book(MIB, 0).is_some());
         measure(&budget, 24);
-        assert!(!budget.takes_entries(1, 0, || false));
+        assert!(book(1, 0).is_none());
+    }
+
+    #[test]
+    fn entries_count_until_they_are_in_the_log_and_measured() {
+        let budget = Arc::<DiskBudget>::default();
+        let book = |bytes| budget.book_entries(bytes, 0, || false);
+        measure(&budget, 55);
+        let arriving = book(9 * MIB).expect("they fit");
+        measure(&budget, 55);
+        assert!(book(2 * MIB).is_none());
+        drop(arriving);
+        assert!(book(2 * MIB).is_none());
+        measure(&budget, 46);
+        assert!(book(2 * MIB).is_some());
+    }
+
+    #[test]
+    fn an_append_that_is_too_large_is_taken_only_alone() {
+        let budget = Arc::<DiskBudget>::default();
+        measure(&budget, 28);
+        assert!(budget.book_entries(2 * MIB, 1, || false).is_none());
+        assert!(budget.book_entries(2 * MIB, 0, || false).is_some());
     }
 
     #[test]
     fn a_node_that_is_freeing_space_keeps_its_headroom() {
-        let budget = DiskBudget::default();
+        let budget = Arc::<DiskBudget>::default();
+        let takes = |bytes, is_freeing| budget.book_entries(bytes, 0, || is_freeing).is_some();
         budget.set_store(StoreSpace { headroom_bytes: 30 * MIB, ..StoreSpace::default() });
         measure(&budget, 56);
-        assert!(budget.takes_entries(1, 0, || true) && !budget.takes_entries(MIB, 0, || true));
+        assert!(!takes(MIB, true) && takes(1, true));
         measure(&budget, 55);
-        assert!(budget.takes_entries(1, 0, || false));
-        assert!(!budget.takes_entries(1, 0, || true) && !budget.takes_entries(1, 1, || false));
+        assert!(!takes(1, true) && takes(1, false));
     }
 
     #[test]

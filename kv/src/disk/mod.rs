@@ -9,7 +9,7 @@ pub mod majority;
 mod plan;
 mod shortage;
 
-pub use budget::DiskBudget;
+pub use budget::{Booking, DiskBudget};
 pub use plan::{
     ballast_at_start, delete_cost, plan, snapshot_cost, spare_bytes, write_cost, Cause, DiskPlan,
     DiskSettings, DiskState, Measurements, SnapshotRoom, StoreSpace, Volume, SHARE_BYTES_MIN,

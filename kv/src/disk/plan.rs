@@ -85,6 +85,8 @@ pub struct StoreSpace {
     pub record_bytes: u64,
     /// What its flushes and compactions may take in addition, before they free anything.
     pub headroom_bytes: u64,
+    /// The last log index that these figures include. Later entries may be applied, but still wait in a buffer.
+    pub applied_index: Option<u64>,
 }
 
 /// All that a plan depends on, apart from the settings.
@@ -326,7 +328,7 @@ pub fn ballast_at_start(settings: &DiskSettings, volume: Volume) -> u64 {
 /// Estimates generously what must be free beside a new store, on a disk of this size, for the node to be open.
 pub fn spare_bytes(settings: &DiskSettings, total_bytes: u64) -> u64 {
     let volume = Volume { total_bytes, ..Volume::default() };
-    let store = StoreSpace { bytes: total_bytes, record_bytes: total_bytes, headroom_bytes: 0 };
+    let store = StoreSpace { bytes: total_bytes, record_bytes: total_bytes, ..StoreSpace::default() };
     let layers = Layers::new(settings, &Measurements { volume, store, ..Measurements::default() });
     // The first compactions take about as much as the reserve.
     layers.open_at + layers.reserve

@@ -139,6 +139,7 @@ prop_compose! {
             bytes,
             record_bytes: bytes / 1_000 * records,
             headroom_bytes: bytes.min(total_bytes / 20) / 1_000 * headroom,
+            applied_index: None,
         };
         let volume = Volume { total_bytes, free_bytes, ..Volume::default() };
         let mut measured = Measurements { volume, store, lease_bytes: MIB / 100 * leases, ..Measurements::default() };

@@ -74,7 +74,7 @@ impl Node {
     pub fn plan_for(&self, scenario: &Scenario, volume: Volume) -> DiskPlan {
         let measured = Measurements {
             volume,
-            store: StoreSpace { bytes: self.store_bytes(scenario), record_bytes: 0, headroom_bytes: 0 },
+            store: StoreSpace { bytes: self.store_bytes(scenario), ..StoreSpace::default() },
             lease_bytes: 0,
             has_waiting_write: false,
             snapshot_missing_bytes: self.lacks_snapshot as u64,

@@ -51,6 +51,24 @@ fn a_leader_with_a_larger_disk_fills_its_followers_no_further_than_they_can_dele
     nodes.assert_running();
 }
 
+/// The leader sends the backlog faster than the follower can log it, so no measurement of the disk shows it in time.
+#[test]
+fn a_follower_that_catches_up_on_a_nearly_full_disk_never_fills_it() {
+    let _turn = Turn::alone();
+    let Some(mut nodes) = Nodes::start(&[4 * DISK_MIB, 4 * DISK_MIB, DISK_MIB / 2]) else { return };
+    nodes.write(66, 0);
+    nodes.check(2, 4 * 66 - 1, 0);
+    nodes.cluster.pause(2);
+    let is_written = (0..4 * 14).all(|number| nodes.put(&format!("more/{number}"), number));
+    nodes.cluster.resume(2);
+    assert!(is_written);
+
+    nodes.check(2, 0, 0);
+    let log = nodes.cluster.nodes[2].log_text();
+    assert!(!log.contains("No space left"), "{log}");
+    nodes.assert_running();
+}
+
 /// The history takes the room again and again, but gives way to the node's own writes at once.
 #[test]
 fn overwriting_several_times_the_disk_needs_no_delete() {

@@ -208,5 +208,10 @@ fn space_of(store: &StateMachine) -> Option<StoreSpace> {
     let size = history.size(&KeyBounds::default()).ok()?;
     let record_bytes = size.keys * RECORD_BYTES;
     let bytes = size.bytes + record_bytes + history.bytes_from(0).ok()?;
-    Some(StoreSpace { bytes, record_bytes, headroom_bytes: bytes.min(HEADROOM_BYTES_MAX) })
+    Some(StoreSpace {
+        bytes,
+        record_bytes,
+        headroom_bytes: bytes.min(HEADROOM_BYTES_MAX),
+        applied_index: None,
+    })
 }

@@ -33,7 +33,9 @@ pub(crate) struct BudgetedDb {
     write_options: WriteOptions,
     pub(crate) disk: Arc<DiskBudget>,
     is_abandoned: AtomicBool,
-    /// What was written since the last report of [`Self::report_space_if_due`].
+    /// This is 0 until the first entry is written.
+    applied_index: AtomicU64,
+    /// What was written since [`Self::note_applied`] has last reported the space.
     unreported_bytes: AtomicU64,
     /// The error of a write that has given up waiting for space.
     given_up: OnceLock<StorageError>,
@@ -58,6 +60,7 @@ impl BudgetedDb {
             write_options,
             disk: Arc::default(),
             is_abandoned: false.into(),
+            applied_index: 0.into(),
             unreported_bytes: 0.into(),
             given_up: OnceLock::new(),
         }
@@ -95,15 +98,15 @@ impl BudgetedDb {
 
     /// Calls `encode` for each attempt, because a write consumes its batch even if it fails.
     pub(super) fn write_with(&self, encode: impl Fn() -> WriteBatch) -> Result<(), StorageError> {
-        self.retry(|| self.write_after_stall(&encode))?;
-        self.report_space_if_due()
+        self.retry(|| self.write_after_stall(&encode))
     }
 
-    /// Has the disk planned anew each time that the database has written as much as one compaction.
+    /// Notes that the log is written up to this index. Has the disk planned anew after each compaction's worth of writes.
     ///
     /// The regular report comes once a second, and a burst can fill a small disk sooner. The plan would then keep too little headroom,
     /// and would let a snapshot keep files for which there is no room.
-    fn report_space_if_due(&self) -> Result<(), StorageError> {
+    pub(super) fn note_applied(&self, index: u64) -> Result<(), StorageError> {
+        self.applied_index.fetch_max(index, Ordering::Release);
         if self.unreported_bytes.load(Ordering::Relaxed) < self.disk.plan().compaction_bytes {
             return Ok(());
         }
@@ -195,6 +198,9 @@ impl BudgetedDb {
     }
 
     pub(super) fn space(&self) -> Result<StoreSpace, StorageError> {
+        // The index is read first, and then the memtables, so that a write or a flush meanwhile is counted twice instead of not at all.
+        let applied_index = Some(self.applied_index.load(Ordering::Acquire)).filter(|index| *index > 0);
+        let memtable_bytes = self.property(properties::CUR_SIZE_ALL_MEM_TABLES)?;
         let mut file_bytes = 0;
         let mut level_0_bytes = 0;
         let mut largest_bytes = 0;
@@ -208,11 +214,11 @@ impl BudgetedDb {
         }
         // Level 0 is compacted as a whole. A restore or a node with a larger disk may have written larger files than this one does.
         let compaction_bytes = level_0_bytes + self.disk.plan().compaction_bytes.max(2 * largest_bytes);
-        let memtable_bytes = self.property(properties::CUR_SIZE_ALL_MEM_TABLES)?;
         Ok(StoreSpace {
             bytes: memtable_bytes + file_bytes,
             record_bytes: self.record_bytes(&KeyBounds::default()),
             headroom_bytes: memtable_bytes + compaction_bytes.min(file_bytes),
+            applied_index,
         })
     }
 
@@ -314,7 +320,9 @@ mod tests {
             let mut batch = WriteBatch::default();
             batch.put(batches.to_be_bytes(), vec![0; BATCH_BYTES as usize]);
             db.write_batch(&batch).unwrap();
-            let known_bytes = db.disk.store().bytes;
+            db.note_applied(batches).unwrap();
+            let StoreSpace { bytes: known_bytes, applied_index, .. } = db.disk.store();
+            assert!(known_bytes >= applied_index.unwrap_or(0) * BATCH_BYTES);
             assert!(known_bytes + lag_bytes_max >= batches * BATCH_BYTES, "{known_bytes} after {batches}");
         }
     }
