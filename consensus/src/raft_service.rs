@@ -76,6 +76,8 @@ pub struct Running {
     pub space: SpaceAdmission,
     /// The highest index in any append that openraft has been given.
     pub highest_received: Arc<AtomicU64>,
+    /// The last index of the latest append for which disk space was booked.
+    pub last_booked: AtomicU64,
     pub read_index: Arc<ReadIndex>,
     pub reads: ReadBarrier,
     pub lease_keeper: Arc<LeaseKeeper>,
@@ -138,9 +140,10 @@ impl PeerService for Running {
         if !append.entries.is_empty() && !self.proposer.backlog.log_has_room() {
             return Ok(Either::Left(ready(Response::Refused("the disk is behind".into()))));
         }
-        let booking = if append.entries.is_empty() { None } else { self.book_space(&append) };
+        let needs_space = !append.entries.is_empty() && self.may_follow_log(&append);
+        let booking = if needs_space { self.book_space(&append, arrived) } else { None };
         // openraft still gets the rest of the append. A conflict then tells a new leader where this log ends.
-        let lacks_space = !append.entries.is_empty() && booking.is_none();
+        let lacks_space = needs_space && booking.is_none();
         if lacks_space {
             append.entries.clear();
         }
@@ -241,8 +244,15 @@ impl Running {
         self.space.admit(commands, deadline, |admitted| self.early_ack.accept(admitted, deadline)).await
     }
 
+    /// Returns `false` for the appends that a leader has sent after a refused one. They end in a conflict, so they take no space.
+    fn may_follow_log(&self, append: &Append) -> bool {
+        let prev = append.prev.map_or(0, |prev| prev.index);
+        prev <= self.last_booked.load(Ordering::Relaxed)
+            || prev <= self.log.bounds().last.map_or(0, |last| last.index)
+    }
+
     /// Books the space for the entries, or returns `None` if it is missing. A follower takes all entries or none, whatever they contain.
-    fn book_space(&self, append: &Append) -> Option<Booking> {
+    fn book_space(&self, append: &Append, now: Instant) -> Option<Booking> {
         let disk = &self.context.disk_budget;
         if failpoint::is_on("tight-follower-refuses") && !disk.plan().is_open() {
             return None;
@@ -258,7 +268,10 @@ impl Running {
         }
         let bytes = append.entries.iter().map(|(_, payload)| payload.weight() as u64).sum();
         // A delete may be among the entries that are not applied yet.
-        disk.book_entries(bytes, unstored_bytes, || has_unapplied || self.context.is_freeing_space())
+        let may_be_freeing = || has_unapplied || self.context.is_freeing_space();
+        let booking = disk.book_entries(bytes, unstored_bytes, now, may_be_freeing)?;
+        self.last_booked.store(append.entries.last().map_or(0, |(id, _)| id.index), Ordering::Relaxed);
+        Some(booking)
     }
 
     async fn answer_other(&self, caller: Caller, request: Request) -> Response {

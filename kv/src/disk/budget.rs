@@ -15,6 +15,8 @@ use crate::Revision;
 
 /// The history outlasts a shortage of this length, unless the node's own writes have caused it.
 const ROOM_REMEMBERED_FOR: Duration = Duration::from_secs(60);
+/// In this time without new entries, a node purges its log and compacts what it has flushed.
+const REST: Duration = Duration::from_secs(1);
 /// The disk is measured at once each time that the need of the leases passes a multiple of this.
 const LEASE_STEP_BYTES: u64 = 1 << 20;
 /// A leader repeats its offer of a snapshot within this time, for as long as the snapshot is needed.
@@ -47,6 +49,8 @@ struct State {
     unmeasured_bytes: u64,
     /// The cost of all [`Booking`]s.
     booked_bytes: u64,
+    /// The cost of the entries that were booked since the last [`REST`], and the time of the last one.
+    burst: Option<(u64, Instant)>,
     stored_index: Option<u64>,
     recent_room: RecentRoom,
     discarded_history: Option<Revision>,
@@ -164,6 +168,7 @@ impl DiskBudget {
         self: &Arc<Self>,
         bytes: u64,
         unstored_bytes: u64,
+        now: Instant,
         may_be_freeing: impl FnOnce() -> bool,
     ) -> Option<Booking> {
         let cost_bytes = write_cost(bytes);
@@ -173,19 +178,22 @@ impl DiskBudget {
         // Of an entry that the store does not have yet, a measurement sees only the copy in the log.
         let due_bytes =
             state.booked_bytes + state.unmeasured_bytes + write_cost(unstored_bytes) - unstored_bytes;
+        let burst_bytes = state.burst.filter(|(_, last)| now < *last + REST).map_or(0, |(bytes, _)| bytes);
         drop(state);
 
-        // The leader does not split an append, so a follower must at last take one that is larger than its space. It then pauses, and
-        // gets a snapshot.
-        let fits_above_floor = due_bytes + cost_bytes <= entry_bytes || (due_bytes == 0 && entry_bytes > 0);
-        // The others may have freed the space of a delete a moment sooner, and now take new values. Those must stay out of the headroom
-        // until this node has freed it, too.
-        let fits =
-            due_bytes + cost_bytes <= entry_bytes_while_freeing || (fits_above_floor && !may_be_freeing());
-        if !fits {
-            return None;
+        if due_bytes + cost_bytes > entry_bytes_while_freeing {
+            // The headroom is for freeing space: that of the last burst, and that of a delete which the others have freed a moment sooner.
+            let unsettled_bytes = due_bytes.max(burst_bytes);
+            let fits = unsettled_bytes + cost_bytes <= entry_bytes;
+            // The leader does not split an append, so a follower at rest takes one that is too large. It then pauses, and gets a snapshot.
+            let is_at_rest = unsettled_bytes == 0 && entry_bytes > 0;
+            if !(fits || is_at_rest) || may_be_freeing() {
+                return None;
+            }
         }
-        self.state().booked_bytes += cost_bytes;
+        let mut state = self.state();
+        state.booked_bytes += cost_bytes;
+        state.burst = Some((burst_bytes + cost_bytes, now));
         Some(Booking { budget: self.clone(), cost_bytes })
     }
 
@@ -286,47 +294,58 @@ mod tests {
         budget.measure(&SETTINGS, volume)
     }
 
+    /// Books the entries of a follower that has rested since its last ones.
+    fn book(budget: &Arc<DiskBudget>, bytes: u64, unstored_bytes: u64, is_freeing: bool) -> Option<Booking> {
+        budget.state().burst = None;
+        budget.book_entries(bytes, unstored_bytes, Instant::now(), || is_freeing)
+    }
+
     #[test]
     fn a_follower_stops_before_a_burst_or_a_backlog_reaches_the_floor() {
-        let budget = Arc::<DiskBudget>::default();
-        let book = |bytes, unstored_bytes| budget.book_entries(bytes, unstored_bytes, || false);
-        assert!(book(1, 1 << 40).is_some(), "the disk is not measured yet");
+        let budget = Arc::default();
+        let takes = |bytes, unstored_bytes| book(&budget, bytes, unstored_bytes, false).is_some();
+        assert!(takes(1, 1 << 40), "the disk is not measured yet");
         measure(&budget, 55);
-        assert!(book(1, 15 * MIB).is_none() && book(1, 14 * MIB).is_some());
-        assert!(book(9 * MIB, 0).is_some());
-        assert!(book(MIB, 0).is_none(), "the last entries are not measured yet");
+        assert!(!takes(1, 15 * MIB) && takes(1, 14 * MIB));
+        assert!(takes(9 * MIB, 0));
+        assert!(!takes(MIB, 0), "the last entries are not measured yet");
         measure(&budget, 45);
-        assert!(book(MIB, 0).is_some());
+        assert!(takes(MIB, 0));
         measure(&budget, 24);
-        assert!(book(1, 0).is_none());
+        assert!(!takes(1, 0));
     }
 
     #[test]
     fn entries_count_until_they_are_in_the_log_and_measured() {
-        let budget = Arc::<DiskBudget>::default();
-        let book = |bytes| budget.book_entries(bytes, 0, || false);
+        let budget = Arc::default();
+        let takes = |bytes| book(&budget, bytes, 0, false).is_some();
         measure(&budget, 55);
-        let arriving = book(9 * MIB).expect("they fit");
+        let arriving = book(&budget, 9 * MIB, 0, false).expect("they fit");
         measure(&budget, 55);
-        assert!(book(2 * MIB).is_none());
+        assert!(!takes(2 * MIB));
         drop(arriving);
-        assert!(book(2 * MIB).is_none());
+        assert!(!takes(2 * MIB));
         measure(&budget, 46);
-        assert!(book(2 * MIB).is_some());
+        assert!(takes(2 * MIB));
     }
 
     #[test]
-    fn an_append_that_is_too_large_is_taken_only_alone() {
+    fn after_a_burst_a_follower_rests_before_it_uses_its_headroom() {
         let budget = Arc::<DiskBudget>::default();
-        measure(&budget, 28);
-        assert!(budget.book_entries(2 * MIB, 1, || false).is_none());
-        assert!(budget.book_entries(2 * MIB, 0, || false).is_some());
+        let start = Instant::now();
+        let takes = |bytes, now| budget.book_entries(bytes, 0, now, || false).is_some();
+        budget.set_store(StoreSpace { headroom_bytes: 30 * MIB, ..StoreSpace::default() });
+        measure(&budget, 100);
+        assert!(takes(15 * MIB, start));
+        measure(&budget, 55);
+        assert!(!takes(1, start + REST / 2));
+        assert!(takes(20 * MIB, start + REST), "at rest, it takes even an append that is too large");
     }
 
     #[test]
     fn a_node_that_is_freeing_space_keeps_its_headroom() {
         let budget = Arc::<DiskBudget>::default();
-        let takes = |bytes, is_freeing| budget.book_entries(bytes, 0, || is_freeing).is_some();
+        let takes = |bytes, is_freeing| book(&budget, bytes, 0, is_freeing).is_some();
         budget.set_store(StoreSpace { headroom_bytes: 30 * MIB, ..StoreSpace::default() });
         measure(&budget, 56);
         assert!(!takes(MIB, true) && takes(1, true));
