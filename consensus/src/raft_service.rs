@@ -77,7 +77,7 @@ pub struct Running {
     /// The highest index in any append that openraft has been given.
     pub highest_received: Arc<AtomicU64>,
     /// The last index of the latest append for which disk space was booked.
-    pub last_booked: AtomicU64,
+    pub last_booked_index: AtomicU64,
     pub read_index: Arc<ReadIndex>,
     pub reads: ReadBarrier,
     pub lease_keeper: Arc<LeaseKeeper>,
@@ -244,10 +244,12 @@ impl Running {
         self.space.admit(commands, deadline, |admitted| self.early_ack.accept(admitted, deadline)).await
     }
 
-    /// Returns `false` for the appends that a leader has sent after a refused one. They end in a conflict, so they take no space.
+    /// Returns whether the append may continue the log, including the entries that are on their way to it.
+    ///
+    /// The appends that a leader has sent after a refused one do not. openraft answers them with a conflict, so they need no space.
     fn may_follow_log(&self, append: &Append) -> bool {
         let prev = append.prev.map_or(0, |prev| prev.index);
-        prev <= self.last_booked.load(Ordering::Relaxed)
+        prev <= self.last_booked_index.load(Ordering::Relaxed)
             || prev <= self.log.bounds().last.map_or(0, |last| last.index)
     }
 
@@ -270,7 +272,7 @@ impl Running {
         // A delete may be among the entries that are not applied yet.
         let may_be_freeing = || has_unapplied || self.context.is_freeing_space();
         let booking = disk.book_entries(bytes, unstored_bytes, now, may_be_freeing)?;
-        self.last_booked.store(append.entries.last().map_or(0, |(id, _)| id.index), Ordering::Relaxed);
+        self.last_booked_index.store(append.entries.last().map_or(0, |(id, _)| id.index), Ordering::Relaxed);
         Some(booking)
     }
 

@@ -203,7 +203,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         stages,
         votes_from,
         has_caught_up: false.into(),
-        last_booked: Default::default(),
+        last_booked_index: Default::default(),
     });
     spawn(server::serve(running.clone(), running.context.connections.clone(), config.listener));
     spawn(read_index.run(confirmations));

@@ -49,7 +49,7 @@ struct State {
     unmeasured_bytes: u64,
     /// The cost of all [`Booking`]s.
     booked_bytes: u64,
-    /// The cost of the entries that were booked since the last [`REST`], and the time of the last one.
+    /// The cost of the entries that were booked without a gap of [`REST`] between them, and the time of the last one.
     burst: Option<(u64, Instant)>,
     stored_index: Option<u64>,
     recent_room: RecentRoom,
@@ -182,10 +182,11 @@ impl DiskBudget {
         drop(state);
 
         if due_bytes + cost_bytes > entry_bytes_while_freeing {
-            // The headroom is for freeing space: that of the last burst, and that of a delete which the others have freed a moment sooner.
+            // These entries reach into the headroom, which the compactions after a burst or a delete need first.
+            // What is due came with the burst, or before it, so a sum would count it twice.
             let unsettled_bytes = due_bytes.max(burst_bytes);
             let fits = unsettled_bytes + cost_bytes <= entry_bytes;
-            // The leader does not split an append, so a follower at rest takes one that is too large. It then pauses, and gets a snapshot.
+            // The leader does not split an append, and it may contain a delete. So a follower at rest takes it even if it may pause.
             let is_at_rest = unsettled_bytes == 0 && entry_bytes > 0;
             if !(fits || is_at_rest) || may_be_freeing() {
                 return None;

@@ -184,7 +184,8 @@ impl RocksEngine {
                 self.db.retry(|| bulk::ingest(&self.db, &self.options, files, encode()))?;
             }
         }
-        self.db.note_applied(changes.map_or(pending.log_id, |(_, changes)| changes.log_id).index)?;
+        let last_written = changes.map_or(pending.log_id, |(_, changes)| changes.log_id);
+        self.db.note_applied(last_written.index)?;
         if changes.is_some_and(|(_, changes)| changes.staging.discards) {
             self.db.flush()?;
             staging::discard(&self.db)?;
