@@ -327,13 +327,11 @@ impl<P: Payload> LogStore<P> for DiskLog<P> {
     }
 
     fn bytes_after(&self, index: u64) -> u64 {
-        let segment_bytes = self.shared.options.segment_bytes as u64;
-        self.shared.state.lock().index.bytes_after(index, segment_bytes)
+        self.shared.state.lock().index.bytes_after(index)
     }
 
     fn first_index_within(&self, bytes_max: u64) -> u64 {
-        let segment_bytes = self.shared.options.segment_bytes as u64;
-        self.shared.state.lock().index.first_index_within(bytes_max, segment_bytes)
+        self.shared.state.lock().index.first_index_within(bytes_max)
     }
 
     fn scrub(&self, throttle: Throttle<'_>) -> Result<bool, StorageError> {

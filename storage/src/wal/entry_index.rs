@@ -12,7 +12,13 @@ pub(super) type Offset = u32;
 /// All existing segments, oldest first.
 #[derive(Default)]
 pub(crate) struct EntryIndex {
-    segments: VecDeque<Extent>,
+    segments: VecDeque<IndexedSegment>,
+}
+
+struct IndexedSegment {
+    entries: Extent,
+    /// Files differ in size, because they shrink with the free disk space and grow for a large batch.
+    file_bytes: u64,
 }
 
 /// Consecutive entries in one segment.
@@ -33,19 +39,19 @@ impl Extent {
 }
 
 impl EntryIndex {
-    /// Approximate size on disk of the entries after `index`. `segment_bytes` is the size of a file.
-    pub(super) fn bytes_after(&self, index: u64, segment_bytes: u64) -> u64 {
+    /// Approximate size on disk of the entries after `index`.
+    pub(super) fn bytes_after(&self, index: u64) -> u64 {
         let after = |(entries, end): (&Extent, u64)| {
             let skipped = index.saturating_add(1).saturating_sub(entries.first) as usize;
             entries.offsets.get(skipped).map_or(0, |offset| end - u64::from(*offset))
         };
-        self.with_ends(segment_bytes).map(after).sum()
+        self.with_ends().map(after).sum()
     }
 
     /// Index of the first of the newest entries that take at most `bytes_max` on disk, approximately; 0 if all fit.
-    pub(super) fn first_index_within(&self, bytes_max: u64, segment_bytes: u64) -> u64 {
+    pub(super) fn first_index_within(&self, bytes_max: u64) -> u64 {
         let mut left = bytes_max;
-        for (entries, end) in self.with_ends(segment_bytes) {
+        for (entries, end) in self.with_ends() {
             let bytes_from = |offset: &Offset| end - u64::from(*offset);
             let excess = entries.offsets.partition_point(|offset| bytes_from(offset) > left);
             if excess > 0 {
@@ -57,33 +63,37 @@ impl EntryIndex {
     }
 
     /// All segments, the newest first, each with the approximate end of its entries. All but the newest count as full.
-    fn with_ends(&self, segment_bytes: u64) -> impl Iterator<Item = (&Extent, u64)> {
-        self.segments.iter().rev().enumerate().map(move |(i, entries)| {
+    fn with_ends(&self) -> impl Iterator<Item = (&Extent, u64)> {
+        self.segments.iter().rev().enumerate().map(|(i, IndexedSegment { entries, file_bytes })| {
             let last = entries.offsets.last().copied().map_or(0, u64::from);
-            (entries, if i == 0 { last } else { last.max(segment_bytes) })
+            (entries, if i == 0 { last } else { last.max(*file_bytes) })
         })
     }
 
     /// Numbers of all segments but the newest.
     pub(super) fn closed_segments(&self) -> Vec<u64> {
-        let numbers = self.segments.iter().map(|entries| entries.segment);
+        let numbers = self.segments.iter().map(|segment| segment.entries.segment);
         numbers.take(self.segments.len().saturating_sub(1)).collect()
     }
 
     pub(super) fn is_purged(&self, segment: u64) -> bool {
-        self.segments.front().is_some_and(|oldest| segment < oldest.segment)
+        self.segments.front().is_some_and(|oldest| segment < oldest.entries.segment)
     }
 
-    /// Adds the newest segment unless it is known.
-    pub(super) fn add_segment(&mut self, segment: u64) {
-        if self.segments.back().is_none_or(|newest| newest.segment != segment) {
-            self.segments.push_back(Extent { segment, first: 0, offsets: Vec::new() });
+    /// Adds the newest segment, or updates its size if it is known.
+    pub(super) fn add_segment(&mut self, segment: u64, file_bytes: u64) {
+        match self.segments.back_mut() {
+            Some(newest) if newest.entries.segment == segment => newest.file_bytes = file_bytes,
+            _ => {
+                let entries = Extent { segment, first: 0, offsets: Vec::new() };
+                self.segments.push_back(IndexedSegment { entries, file_bytes });
+            }
         }
     }
 
     /// Adds the next entry, which is in the newest segment. The caller has checked that it follows the last one.
     pub(super) fn push(&mut self, index: u64, offset: Offset) {
-        let newest = self.segments.back_mut().expect("a segment is added before its entries");
+        let newest = &mut self.segments.back_mut().expect("a segment is added before its entries").entries;
         if newest.offsets.is_empty() {
             newest.first = index;
         }
@@ -93,7 +103,7 @@ impl EntryIndex {
 
     /// Removes all entries from `end` on.
     pub(super) fn truncate(&mut self, end: u64) {
-        for entries in self.segments.iter_mut().rev() {
+        for IndexedSegment { entries, .. } in self.segments.iter_mut().rev() {
             let range = entries.range();
             if range.end > end {
                 let left = usize::try_from(end.saturating_sub(range.start)).unwrap_or(usize::MAX);
@@ -104,21 +114,22 @@ impl EntryIndex {
 
     /// Removes the oldest segments that have no entry after `upto`, except the newest one. Returns their numbers.
     pub(super) fn purge(&mut self, upto: u64) -> Vec<u64> {
-        let is_purged = |entries: &Extent| entries.range().end <= upto.saturating_add(1);
+        let is_purged = |segment: &IndexedSegment| segment.entries.range().end <= upto.saturating_add(1);
         let mut purged = Vec::new();
         while self.segments.len() > 1 && is_purged(&self.segments[0]) {
-            purged.extend(self.segments.pop_front().map(|entries| entries.segment));
+            purged.extend(self.segments.pop_front().map(|segment| segment.entries.segment));
         }
         if let Some(first) = self.segments.front_mut().filter(|first| is_purged(first)) {
             // After a snapshot was installed, the next entry may be far ahead.
-            first.offsets.clear();
+            first.entries.offsets.clear();
         }
         purged
     }
 
     /// The first entries of `range` that are in one segment, at most `count_max`. `None` if the first one is unknown.
     pub(super) fn find(&self, range: Range<u64>, count_max: usize) -> Option<Extent> {
-        let entries = self.segments.iter().find(|entries| entries.range().contains(&range.start))?;
+        let mut extents = self.segments.iter().map(|segment| &segment.entries);
+        let entries = extents.find(|entries| entries.range().contains(&range.start))?;
         let from = usize::try_from(range.start - entries.first).ok()?;
         let count = usize::try_from(range.end - range.start).unwrap_or(usize::MAX).min(count_max);
         let end = entries.offsets.len().min(from.saturating_add(count));
@@ -134,15 +145,15 @@ mod tests {
     #[test]
     fn sizes_on_disk() {
         let mut index = EntryIndex::default();
-        assert_eq!((index.bytes_after(0, 100), index.first_index_within(0, 100)), (0, 0));
-        index.add_segment(1);
+        assert_eq!((index.bytes_after(0), index.first_index_within(0)), (0, 0));
+        index.add_segment(1, 100);
         (0..10).for_each(|i| index.push(i, i as u32 * 10));
-        index.add_segment(2);
+        index.add_segment(2, 100);
         (10..13).for_each(|i| index.push(i, (i as u32 - 10) * 20));
-        index.add_segment(3);
-        assert_eq!([0, 5, 9, 10, 12].map(|i| index.bytes_after(i, 100)), [190, 140, 100, 80, 0]);
+        index.add_segment(3, 100);
+        assert_eq!([0, 5, 9, 10, 12].map(|i| index.bytes_after(i)), [190, 140, 100, 80, 0]);
         let sizes = [0, 79, 80, 100, 139, 140, 200, u64::MAX];
-        let first = sizes.map(|bytes| index.first_index_within(bytes, 100));
+        let first = sizes.map(|bytes| index.first_index_within(bytes));
         assert_eq!(first, [13, 12, 11, 10, 7, 6, 0, 0]);
     }
 }

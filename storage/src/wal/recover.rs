@@ -74,7 +74,7 @@ pub(crate) fn recover<P: Payload>(
         let first = NewSegment { number: FIRST_SEGMENT, sectors, is_filled: true };
         let active = segment::create(disk, first, &AtomicBool::new(false)).map_err(io("create a segment"))?;
         let mut index = EntryIndex::default();
-        index.add_segment(active.number);
+        index.add_segment(active.number, active.bytes());
         let tail = Tail::new(LogState::default());
         return Ok(RecoveredLog { tail, index, active, next_sector: 0, next_batch: FIRST_BATCH });
     }
@@ -249,7 +249,7 @@ impl<'a, P: Payload> Scan<'a, P> {
             at += 1;
             self.payload.extend_from_slice(valid.payload);
             if valid.last {
-                self.index.add_segment(number);
+                self.index.add_segment(number, reader.size);
                 self.apply_batch(begin, is_first_segment).map_err(|refusal| {
                     let (batch, name) = (self.batch, segment::name(number));
                     match refusal {
@@ -269,7 +269,7 @@ impl<'a, P: Payload> Scan<'a, P> {
             }
         }
         if is_first_segment {
-            self.index.add_segment(number);
+            self.index.add_segment(number, reader.size);
         }
         Ok(begin)
     }

@@ -31,6 +31,12 @@ pub(super) struct Segment {
     pub sectors: u64,
 }
 
+impl Segment {
+    pub(super) fn bytes(&self) -> u64 {
+        self.sectors * SECTOR_BYTES as u64
+    }
+}
+
 /// How a segment is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NewSegment {

@@ -215,7 +215,7 @@ impl<P: Payload> Writer<P> {
             self.records.rotate_right(STATE_BYTES);
             needed = sector::sectors_for(self.records.len());
             if needed > self.active.sectors {
-                let from = self.active.sectors * SECTOR_BYTES as u64;
+                let from = self.active.bytes();
                 let fill = || segment::fill(&*self.active.file, from, needed, &AtomicBool::new(false));
                 retry_while_full(&self.shared.options.disk, fill)?;
                 self.active.sectors = needed;
@@ -296,7 +296,7 @@ impl<P: Payload> Writer<P> {
         let mut purged = Vec::new();
         {
             let mut state = self.shared.state.lock();
-            state.index.add_segment(self.active.number);
+            state.index.add_segment(self.active.number, self.active.bytes());
             state.active = ActiveSegment { number: self.active.number, sectors: self.next_sector };
             for change in self.index_changes.drain(..) {
                 match change {

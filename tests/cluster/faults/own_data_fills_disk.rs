@@ -114,7 +114,8 @@ fn with_outdated_follower() -> Option<(Nodes, Option<u64>)> {
     let mut nodes = Nodes::start(&[DISK_MIB; 3])?;
     let mib = DISK_MIB * 6 / 10;
     nodes.write(mib, 0);
-    nodes.check(2, 4 * mib - 1, 0);
+    // Node 1 must have caught up as well, because the next writes need it for their majority.
+    (1..3).for_each(|node| nodes.check(node, 4 * mib - 1, 0));
     let id = nodes.cluster.status(2).id();
     nodes.cluster.terminate(2);
     nodes.write(mib / 4, 1);

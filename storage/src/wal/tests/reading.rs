@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use vaultdb_kv::disk::{DiskBudget, DiskSettings, Volume};
+
 use super::*;
 
 const ENTRIES: u64 = 3_000;
@@ -110,4 +112,28 @@ fn read_detects_damage() {
     let error = log.read(1..4, usize::MAX).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
     drop(log);
+}
+
+/// A nearly full disk has smaller segments than the options allow.
+#[test]
+fn the_size_of_the_log_is_that_of_its_files() {
+    let budget = Arc::<DiskBudget>::default();
+    let settings = DiskSettings { free_bytes_min: 0, ballast_bytes: 0, quota_bytes: None };
+    budget.measure(&settings, Volume { total_bytes: 1 << 20, free_bytes: 1 << 20, ..Volume::default() });
+    let segment_bytes = budget.plan().segment_bytes;
+    let options = LogOptions { segment_bytes: 16 << 20, disk: budget, ..options() };
+    let disk = SimDisk::default();
+    let log = DiskLog::<Blob>::open_simulated(disk.clone(), options.clone()).unwrap();
+    (1..=500).for_each(|index| append(&log, vec![entry(1, index)]));
+
+    let image = disk.crash(|_, _| false);
+    let file_bytes: u64 = image.values().map(|file| file.len() as u64).sum();
+    assert!(file_bytes > 6 * segment_bytes);
+    // The newest segment is only partly filled, and the next one may exist already.
+    let expected = file_bytes - 3 * segment_bytes..=file_bytes;
+    let reopened = DiskLog::<Blob>::open_simulated(SimDisk::with(&image), options).unwrap();
+    for log in [log, reopened] {
+        assert!(expected.contains(&log.bytes_after(0)), "{} of {file_bytes}", log.bytes_after(0));
+        assert_eq!(log.first_index_within(file_bytes), 0);
+    }
 }
