@@ -246,7 +246,7 @@ impl Running {
 
     /// Returns whether the append may continue the log, including the entries that are on their way to it.
     ///
-    /// The appends that a leader has sent after a refused one do not. openraft answers them with a conflict, so they need no space.
+    /// After a refused append, the next ones would leave a gap. openraft answers them with a conflict, so they need no space.
     fn may_follow_log(&self, append: &Append) -> bool {
         let prev = append.prev.map_or(0, |prev| prev.index);
         prev <= self.last_booked_index.load(Ordering::Relaxed)

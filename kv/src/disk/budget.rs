@@ -183,10 +183,10 @@ impl DiskBudget {
 
         if due_bytes + cost_bytes > entry_bytes_while_freeing {
             // These entries reach into the headroom, which the compactions after a burst or a delete need first.
-            // What is due came with the burst, or before it, so a sum would count it twice.
+            // Both amounts include the latest entries, so their sum would count those twice.
             let unsettled_bytes = due_bytes.max(burst_bytes);
             let fits = unsettled_bytes + cost_bytes <= entry_bytes;
-            // The leader does not split an append, and it may contain a delete. So a follower at rest takes it even if it may pause.
+            // An append cannot be split, and may contain a delete. So a follower at rest takes one that is too large, and may then pause.
             let is_at_rest = unsettled_bytes == 0 && entry_bytes > 0;
             if !(fits || is_at_rest) || may_be_freeing() {
                 return None;
