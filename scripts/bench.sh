@@ -29,6 +29,7 @@
 #   python      the processor time of a read in the Python clients, compared with http.client
 #   copy        `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   follow      the first copy from etcd compared with make-mirror, the promotion, and the lag of a standby
+#   backup      the time to save and restore a whole store, compared with etcd and a copy of the files
 #   archive     the continuous backup: its cost, the seconds lost with all nodes, and a restore compared with etcd
 #   log         the Raft log alone
 set -euo pipefail
@@ -87,14 +88,14 @@ log)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;
-archive | compare | crowd | huge | large | lists | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+archive | backup | compare | crowd | huge | large | lists | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
 *) scripts/install-deps.sh --python >&2 ;;
 esac
 
 say "building"
 case "$name" in
-archive | compare | crowd | large | lists | network | objects | recovery) prepare_etcd ;;
+archive | backup | compare | crowd | large | lists | network | objects | recovery) prepare_etcd ;;
 huge) build_etcd_load ;;
 follow)
     etcd="$(scripts/etcd-release.sh --bench)/etcd"

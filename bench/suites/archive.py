@@ -5,12 +5,10 @@ import argparse
 import contextlib
 import os
 import random
-import re
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
-from pathlib import Path
+from collections.abc import Iterator
 
 import against
 import clusters
@@ -19,6 +17,7 @@ import machine
 import recovery
 import script
 import usage
+from restores import STEP_SECONDS_MAX, count_keys, destroy, execute, restore
 from tables import errors, latency_ms, median, rate, ratio, spread, table, version
 
 NODES = 3
@@ -28,8 +27,6 @@ VALUE_BYTES = 1024
 KILL_SECONDS = (10.0, 20.0)
 # With the default of 10 s, a short run would end before most of its changes are uploaded.
 SHORT_INTERVAL = "1s"
-STEP_SECONDS_MAX = 600
-POLL_SECONDS = 0.005
 # Part of the keys, so that memory that grows with the data shows.
 SMALL_SHARE = 0.25
 
@@ -56,54 +53,6 @@ def wait_archived(cluster: clusters.VaultDb) -> None:
         return bool(status and status["backup"]["revision"] == status["store"]["revision"])
 
     clusters.wait_until("the archive has all writes", STEP_SECONDS_MAX, archived)
-
-
-def execute(command: Sequence[str], environment: dict[str, str]) -> float:
-    """Returns the peak memory of the command in MiB. getrusage would include the memory of this script."""
-    peak_kib = 0
-    with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
-        def ended() -> bool:
-            nonlocal peak_kib
-            if found := re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{process.pid}/status").read_text()):
-                peak_kib = int(found[1])
-            return process.poll() is not None
-
-        try:
-            clusters.wait_until(f"{' '.join(command)} ends", STEP_SECONDS_MAX, ended, POLL_SECONDS)
-        finally:
-            process.kill()
-        if process.returncode != 0:
-            raise clusters.Failed(f"{' '.join(command)}: exit code {process.returncode}: {process.communicate()[1]}")
-    return peak_kib / 1024
-
-
-def destroy(cluster: clusters.Cluster) -> None:
-    for process in cluster.processes:
-        process.kill()
-    for node, process in enumerate(cluster.processes):
-        process.wait(timeout=clusters.STOP_SECONDS_MAX)
-        shutil.rmtree(os.path.join(cluster.directory, f"node{node}"))
-
-
-def restore(args: argparse.Namespace, cluster: clusters.Cluster) -> float:
-    """Restores and starts the first node. Returns the peak memory of the restore."""
-    binary, *flags = cluster.command(0)
-    if isinstance(cluster, clusters.Etcd):
-        wanted = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
-        flags = [flag for flag in flags if flag.partition("=")[0] in wanted]
-        command = [f"{binary}utl", "snapshot", "restore", os.path.join(cluster.directory, "snapshot"), *flags]
-    else:
-        command = [binary, "restore", args.archive, *flags]
-    peak_mib = execute(command, cluster.environment)
-    cluster.restart(0)
-    return peak_mib
-
-
-def count_keys(cluster: clusters.Cluster) -> int:
-    """Waits until the first node answers a linearizable count of all keys."""
-    url, every_key = f"http://{cluster.etcd_endpoint(0)}/v3/kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True}
-    answer = clusters.wait_until(f"{cluster.name} serves", STEP_SECONDS_MAX, lambda: clusters.ask(url, every_key), POLL_SECONDS)
-    return int(answer.get("count", 0))
 
 
 def write_cost(args: argparse.Namespace) -> list[str]:
@@ -147,7 +96,7 @@ def seconds_lost(args: argparse.Namespace) -> float:
                     destroy(cluster)
                 finally:
                     load.kill()
-        restore(args, cluster)
+        restore(cluster, args.archive)
         count_keys(cluster)
         lost: float = writer.acknowledged[-1][1] - float(clusters.ask(cluster.url(0, "/key/clock"))["clock"])
     script.say(f"  all nodes killed: {lost:.1f} s lost")
@@ -163,8 +112,8 @@ def restore_times(args: argparse.Namespace, keys: int) -> list[str]:
             flags = [f"--endpoint={cluster.etcd_endpoint(0)}", f"--keys={keys}", f"--value-size={VALUE_BYTES}"]
             loads.run([args.etcd_load, "fill", *flags, "--connections=16", "--scatter"], STEP_SECONDS_MAX)
         wait_archived(ours)
-        save = ["snapshot", "save", os.path.join(etcd.directory, "snapshot")]
-        execute([f"{args.etcd}ctl", f"--endpoints={etcd.endpoint(0)}", *save], etcd.environment)
+        snapshot = os.path.join(etcd.directory, "snapshot")
+        execute([f"{args.etcd}ctl", f"--endpoints={etcd.endpoint(0)}", "snapshot", "save", snapshot], etcd.environment)
         # Otherwise each restored node would add to the archive that the next round reads.
         del ours.environment["VAULTDB_BACKUP_TO"]
         for number in range(args.restores):
@@ -172,7 +121,7 @@ def restore_times(args: argparse.Namespace, keys: int) -> list[str]:
                 destroy(cluster)
                 os.sync()
                 began = time.monotonic()
-                peak_mib = restore(args, cluster)
+                peak_mib = restore(cluster, snapshot if cluster is etcd else args.archive)
                 if (found := count_keys(cluster)) != keys:
                     raise clusters.Failed(f"{cluster.name} has {found:,} of {keys:,} keys after the restore")
                 reports.setdefault(cluster.name, []).append({"seconds": time.monotonic() - began, "peak_mib": peak_mib})

@@ -174,14 +174,22 @@ class Huge:
         self.cluster.processes[node].wait(clusters.STOP_SECONDS_MAX)
 
     def restart_all(self) -> None:
+        self.record("first write after kill -9 of all, with the start of the containers, s", f"{self.restart(True):.2f}")
+        self.record("the same without snapshots, s", f"{self.restart(False):.2f}")
+
+    def restart(self, keeps_snapshots: bool) -> float:
+        """A node gives up the files of its snapshot if its disk is half full, or if most of them are outdated."""
         for node in range(NODES):
             self.kill(node)
+            if not keeps_snapshots:
+                shutil.rmtree(os.path.join(self.cluster.directory, f"node{node}", "snapshots"))
         begin = time.monotonic()
         for node in range(NODES):
             self.cluster.restart(node)
         clusters.wait_until("a write after the kill", STEP_SECONDS_MAX, self.accepts_writes, READY_POLL_SECONDS)
-        self.record("first write after kill -9 of all, with the start of the containers, s", f"{time.monotonic() - begin:.2f}")
+        seconds = time.monotonic() - begin
         self.check_keys()
+        return seconds
 
     def accepts_writes(self) -> bool:
         return self.cluster.formed() and clusters.ask(self.cluster.url(0, "/key"), {"k": "v"}) is not None
