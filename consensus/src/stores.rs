@@ -145,13 +145,14 @@ pub(crate) fn fit_log(log: &dyn LogStore<LogPayload>, applied: Option<LogId>) ->
     durably(|done| log.append(Vec::new(), done))
 }
 
-/// Makes sure that a snapshot reaches as far as the log is purged.
+/// Makes sure that a snapshot reaches as far as the log is purged. One that had given up its files is gone after a restart.
+///
+/// The new one has no files either, because their checksums would make the start read the whole store. It gets them once the log has
+/// grown, or a member needs them.
 fn renew_snapshot(log: &dyn LogStore<LogPayload>, store: &StateMachine) -> Result<(), StorageError> {
-    let (purged, applied) = (log.bounds().purged, store.applied().log_id);
     let reaches = store.current_snapshot().and_then(|snapshot| snapshot.meta().applied.log_id);
-    if reaches < purged {
-        log::info!("building a snapshot up to {applied:?}: the last one reaches {reaches:?}");
-        store.renew_snapshot()?;
+    if reaches < log.bounds().purged {
+        store.snapshot_without_files()?;
     }
     Ok(())
 }
@@ -179,6 +180,20 @@ mod tests {
         let Stores { store, .. } = Stores::over(Arc::new(log), Arc::new(store)).unwrap();
         let reaches = store.current_snapshot().unwrap().meta().applied.log_id;
         assert_eq!(reaches, Some(id(2993)));
+    }
+
+    #[test]
+    fn a_start_without_a_snapshot_computes_no_checksums() {
+        let dir = tempfile::tempdir().unwrap();
+        let applied = LogId { term: 1, index: 100 };
+        let store = StateMachine::open(dir.path(), StoreOptions::default()).unwrap();
+        let set = Command::Set { pairs: vec![(Key::new("k").unwrap(), "v".into())] };
+        store.apply(&[(applied, Op::Command(Arc::new(set)))]).unwrap();
+        let Stores { log, store } = Stores::over(Arc::new(MemLog::new()), Arc::new(store)).unwrap();
+        let snapshot = store.current_snapshot().unwrap();
+        assert_eq!(log.bounds().purged, Some(applied));
+        assert_eq!(snapshot.meta().applied.log_id, Some(applied));
+        assert!(!snapshot.has_files());
     }
 
     #[test]

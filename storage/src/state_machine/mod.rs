@@ -368,15 +368,21 @@ impl StateMachine {
     /// Like [`StateMachine::build_snapshot`], but it has no files if the disk lacks the room to keep them. A snapshot shares
     /// the files of the store at first, but becomes a second copy as those are rewritten.
     pub fn renew_snapshot(&self) -> Result<Snapshot, StorageError> {
-        match &self.backend {
-            Backend::Disk { snapshots, .. } if !self.state.disk.plan().has_room_for_copy => {
-                let _guard = self.snapshot_lock.lock();
-                let applied = self.applied();
-                self.flush()?;
-                Ok(snapshots.keep_only(applied))
-            }
-            _ => self.build_snapshot(),
+        match self.state.disk.plan().has_room_for_copy {
+            true => self.build_snapshot(),
+            false => self.snapshot_without_files(),
         }
+    }
+
+    /// Makes the applied state durable, and records that as the current snapshot. This is enough to purge the log.
+    ///
+    /// It reads no data, whereas a snapshot with files needs the checksum of each one. A store in memory builds a whole snapshot.
+    pub fn snapshot_without_files(&self) -> Result<Snapshot, StorageError> {
+        let Backend::Disk { snapshots, .. } = &self.backend else { return self.build_snapshot() };
+        let _guard = self.snapshot_lock.lock();
+        let applied = self.applied();
+        self.flush()?;
+        Ok(snapshots.keep_only(applied))
     }
 
     /// Removes the files of the current snapshot, unless another one is being built or installed.
