@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use vaultdb_kv::{Interest, KeyEvent, KeyEvents, ReadError, Revision};
 use vaultdb_storage::{History, HistoryPin, ReadFailure};
 
+use super::rest::Rests;
 use super::table::Table;
 use super::totals::WatchTotals;
 use super::watcher::Unread;
@@ -24,9 +25,9 @@ use crate::store::deadline::Deadline;
 
 /// Least time between two reads of new revisions, so that frequent writes share one. A single write is read at once.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(1);
-/// A message costs far more than one more event in it. So the larger a crowd of watchers is, the longer its next events gather.
-const REST_PER_WATCHER: Duration = Duration::from_micros(50);
-const REST_MAX: Duration = Duration::from_millis(40);
+/// Tasks run in the order in which they were woken. So after these turns, the watchers have encoded their events, and their
+/// connections have sent them.
+const TURNS_PER_WAKE: usize = 3;
 /// If a read makes no progress for this long, the watches that wait for it end.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// One each for new revisions, to catch up, and for parts.
@@ -128,12 +129,18 @@ impl Reader {
 
     /// A crowd that has rested is woken at once.
     async fn wake_crowds(&self) {
+        let mut rests = Rests::default();
         loop {
-            let woken = self.watchers.table.lock().wake_crowd();
-            match u32::try_from(woken).unwrap_or(u32::MAX) {
-                0 => self.crowded.notified().await,
-                woken => sleep(REST_MAX.min(REST_PER_WATCHER * woken)).await,
+            let began = Instant::now();
+            let Some(revisions) = self.watchers.table.lock().wake_crowd() else {
+                rests.note_idle();
+                self.crowded.notified().await;
+                continue;
+            };
+            for _ in 0..TURNS_PER_WAKE {
+                yield_now().await;
             }
+            pause(rests.after_wake(revisions, began.elapsed())).await;
         }
     }
 

@@ -1,7 +1,8 @@
 //! Serves the watches of one worker. A watcher is only a cursor (`watcher`); the events are in blocks that all share (`block`).
 //!
 //! 1. The actor reads each new revision once (`actor`), and keeps the events that any watcher wants (`key_index`).
-//! 2. It wakes the watchers of these keys, which take their events from the recent blocks (`table`).
+//! 2. It wakes the watchers of these keys, which take their events from the recent blocks (`table`). Many watchers of one key rest in
+//!    between (`rest`).
 //! 3. Watchers that start earlier, or read too slowly, share catch-up reads of the history (`catch_up`).
 //! 4. A revision that is too large for a block is read in parts, for each watcher by itself (`large_revision`).
 //!
@@ -12,6 +13,7 @@ mod block;
 mod catch_up;
 mod key_index;
 mod large_revision;
+mod rest;
 mod table;
 mod totals;
 mod watcher;

@@ -35,6 +35,8 @@ pub(crate) struct Table {
     awaiting_progress: BTreeSet<WatcherId>,
     /// Have new events, which many others want as well, and have not been woken yet.
     crowd: BTreeSet<WatcherId>,
+    /// The revisions with events for a crowd since the last one was woken.
+    crowd_revisions: usize,
     /// Wait for the next part of a large revision. The first one stays until it has the part. May have ids that were removed.
     awaiting_part: VecDeque<WatcherId>,
 }
@@ -63,6 +65,7 @@ impl Table {
             lagging: BTreeSet::new(),
             awaiting_progress: BTreeSet::new(),
             crowd: BTreeSet::new(),
+            crowd_revisions: 0,
             awaiting_part: VecDeque::new(),
         }
     }
@@ -188,16 +191,22 @@ impl Table {
     /// Adds the events from [`Table::unread`] on, and wakes their watchers. Those of a crowd wait for [`Table::wake_crowd`].
     pub(super) fn publish(&mut self, read: KeyEvents) {
         let mut changed = Vec::new();
+        let mut counted = None;
         for event in &read.events {
             let mut watchers = 0;
             for group in self.index.containing(event.key.as_bytes()) {
                 watchers += group.watchers;
                 changed.extend(take(&mut group.quiet));
             }
+            let is_for_crowd = watchers >= CROWD_WATCHERS_MIN;
+            if is_for_crowd && counted != Some(event.revision) {
+                counted = Some(event.revision);
+                self.crowd_revisions += 1;
+            }
             for id in changed.drain(..) {
                 let watcher = self.watchers.get_mut(&id).expect(KNOWN);
                 watcher.changed_at = Some(event.revision);
-                if watchers >= CROWD_WATCHERS_MIN {
+                if is_for_crowd {
                     self.crowd.insert(id);
                 } else {
                     watcher.wake();
@@ -214,10 +223,12 @@ impl Table {
         !self.crowd.is_empty()
     }
 
-    /// Returns how many watchers were waiting.
-    pub(super) fn wake_crowd(&mut self) -> usize {
-        self.crowd.iter().for_each(|id| self.watchers.get_mut(id).expect(KNOWN).wake());
-        take(&mut self.crowd).len()
+    /// Returns how many revisions have gathered for the crowd, or `None` if no watcher was waiting.
+    pub(super) fn wake_crowd(&mut self) -> Option<usize> {
+        let crowd = take(&mut self.crowd);
+        let revisions = take(&mut self.crowd_revisions);
+        crowd.iter().for_each(|id| self.watchers.get_mut(id).expect(KNOWN).wake());
+        (!crowd.is_empty()).then_some(revisions)
     }
 
     /// Leaves the revisions up to `current` to catch-up reads, which find out for each watcher whether it can go on.
