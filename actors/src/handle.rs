@@ -103,6 +103,11 @@ impl WorkerHandle {
         &self.state
     }
 
+    /// Unlike the handle, this can be sent to another thread.
+    pub(crate) fn shared_state(&self) -> Arc<NodeState> {
+        self.state.clone()
+    }
+
     pub(crate) fn registry(&self) -> &Registry {
         &self.registry
     }

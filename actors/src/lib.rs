@@ -42,7 +42,7 @@ mod supervisor;
 mod system;
 mod watchers;
 
-pub use api::backup::{Backup, Padding};
+pub use api::backup::{Backup, BackupPart, BlobReader, Padding};
 pub use api::copy::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
 pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 pub use api::own_writes::await_own_writes;

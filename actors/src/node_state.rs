@@ -13,6 +13,7 @@ use vaultdb_kv::{Consistency, Health, ReadError};
 use vaultdb_storage::StateMachine;
 
 use crate::acknowledged::Acknowledged;
+use crate::api::backup::BACKUP_PIPELINES_MAX;
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
@@ -52,6 +53,8 @@ pub(crate) struct NodeState {
     pub listings: Listings,
     pub acknowledged: Acknowledged,
     pub history_reads: Arc<FairSemaphore>,
+    /// A backup holds a permit while it runs as a pipeline.
+    pub backup_pipelines: Arc<Semaphore>,
     /// One permit for each of `options.shares.answer_bytes`.
     pub answer_bytes: Arc<FairSemaphore>,
     /// Taken by requests with a token that this node does not know.
@@ -111,6 +114,7 @@ impl NodeState {
             listings: Listings::default(),
             acknowledged: Acknowledged::default(),
             history_reads: Arc::new(FairSemaphore::new(HISTORY_READS_MAX)),
+            backup_pipelines: Arc::new(Semaphore::new(BACKUP_PIPELINES_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
             passwords: Passwords::new(),

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::io::{AllowStdIo, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use futures::FutureExt;
-use tokio::task::spawn_blocking;
+use tokio::task::{spawn_blocking, JoinHandle};
 use zstd::stream::raw::{DParameter, Decoder, Operation};
 
 const LEVEL: i32 = 3;
@@ -20,28 +20,43 @@ const RATIO_MAX: usize = 256;
 const MAGIC: [u8; 4] = 0xFD2F_B528_u32.to_le_bytes();
 const SKIPPABLE_MAGIC: u32 = 0x184D_2A50;
 
-/// Compresses one object.
+/// Compresses one object. The blocking pool works on one frame while the caller fills the next.
 #[derive(Default)]
 pub(crate) struct Compression {
     unwritten: BytesMut,
+    running: Option<JoinHandle<Bytes>>,
 }
 
 impl Compression {
-    /// Returns the frames that these bytes complete.
+    /// Returns the frames that are done. Each follows when the next one is full.
     pub async fn push(&mut self, mut plain: Bytes) -> Vec<Bytes> {
         let mut frames = Vec::new();
         while !plain.is_empty() {
             self.unwritten.put(plain.split_to(plain.len().min(FRAME_BYTES - self.unwritten.len())));
             if self.unwritten.len() == FRAME_BYTES {
-                frames.push(self.end_frame().await);
+                frames.extend(self.start_frame().await);
             }
         }
         frames
     }
 
-    pub async fn end_frame(&mut self) -> Bytes {
+    /// Returns the remaining frames.
+    pub async fn finish(mut self) -> Vec<Bytes> {
+        let previous = self.start_frame().await;
+        let last = self.wait_for_frame().await;
+        previous.into_iter().chain(last).collect()
+    }
+
+    /// Returns the previous frame.
+    async fn start_frame(&mut self) -> Option<Bytes> {
+        let previous = self.wait_for_frame().await;
         let plain = std::mem::take(&mut self.unwritten);
-        spawn_blocking(move || compress(&plain)).await.expect("compressing does not panic")
+        self.running = Some(spawn_blocking(move || compress(&plain)));
+        previous
+    }
+
+    async fn wait_for_frame(&mut self) -> Option<Bytes> {
+        Some(self.running.take()?.await.expect("compressing does not panic"))
     }
 }
 
@@ -84,7 +99,7 @@ impl<R: AsyncRead + Unpin> Decompressed<R> {
 
     /// Returns 0 only at the end.
     pub(crate) async fn read(&mut self, plain: &mut [u8]) -> io::Result<usize> {
-        if self.stored_bytes == 0 && is_frame(self.input.fill_buf().await?) {
+        if self.stored_bytes == 0 && is_compressed(self.input.fill_buf().await?) {
             self.decoder.insert(Decoder::new()?).set_parameter(DParameter::WindowLogMax(FRAME_BYTES_LOG))?;
         }
         let Some(decoder) = &mut self.decoder else {
@@ -113,8 +128,8 @@ impl<R: AsyncRead + Unpin> Decompressed<R> {
     }
 }
 
-/// The first read may return less than the whole magic number.
-fn is_frame(beginning: &[u8]) -> bool {
+/// Whether an object or a file with this beginning is compressed. The first read may return less than the whole magic number.
+pub fn is_compressed(beginning: &[u8]) -> bool {
     !beginning.is_empty() && beginning.iter().zip(MAGIC).all(|(found, expected)| *found == expected)
 }
 
@@ -148,7 +163,7 @@ mod tests {
         for piece in plain.chunks(700_000) {
             frames.extend(compression.push(Bytes::copy_from_slice(piece)).await);
         }
-        frames.push(compression.end_frame().await);
+        frames.extend(compression.finish().await);
         frames.concat()
     }
 

@@ -24,7 +24,7 @@ mod store;
 mod upload;
 
 pub use catalog::{Catalog, Gap, Located, Plan, Point, Span, Unrestorable};
-pub use compression::Decompressed;
+pub use compression::{is_compressed, Decompressed};
 pub use encryption::{Identities, Recipients};
 pub use error::ArchiveError;
 pub use line::{cluster_of, line_of};

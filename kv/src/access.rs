@@ -8,7 +8,6 @@ use std::sync::Arc;
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 use serde::de::Error;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::bad_input::BadInput;
 use crate::decode;
@@ -16,6 +15,7 @@ use crate::key::Key;
 use crate::key_set::{successor, KeyBounds, KeySet};
 use crate::limits::{GRANT_PREFIXES_MAX, GRANT_PREFIX_BYTES_MAX};
 use crate::member::{check_node_name, decode_node_name, NodeId};
+use crate::sha256::Sha256;
 use crate::users::{Account, Rights};
 
 /// How a token begins, so that people and scanners recognise one that leaked.
@@ -352,7 +352,7 @@ pub fn token_text(secret: &[u8; 32]) -> String {
 }
 
 pub fn token_hash(text: &str) -> TokenHash {
-    Sha256::digest(text).into()
+    Sha256::of(text)
 }
 
 #[cfg(test)]

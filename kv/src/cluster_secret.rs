@@ -6,8 +6,7 @@
 use std::fmt;
 
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
+use ring::hmac;
 
 use crate::access::Principal;
 use crate::bad_input::BadInput;
@@ -40,9 +39,8 @@ impl ClusterSecret {
 
     /// A key for one purpose, from which neither the secret nor the key for another purpose can be found.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let mut mac = Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("HMAC takes any length");
-        mac.update(purpose.as_bytes());
-        mac.finalize().into_bytes().into()
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.0.as_bytes());
+        hmac::sign(&key, purpose.as_bytes()).as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 
     /// Tells secrets apart. It reveals no more than the public key of the certificate authority does.

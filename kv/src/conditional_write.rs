@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::bad_input::BadInput;
 use crate::decode;
@@ -17,6 +16,7 @@ use crate::lease::{LeaseChoice, LeaseTerms};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_PAIRS_MAX, CONDITION_TAGS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, VALUE_BYTES_MAX_MAX,
 };
+use crate::sha256::Sha256;
 use crate::transaction::{decode_txn, Operation, Txn};
 
 /// `If-Match` and `If-None-Match`.
@@ -118,7 +118,7 @@ impl IdempotencyKey {
     #[must_use]
     pub fn derive(&self, step: &impl Serialize) -> Self {
         let named = postcard::to_stdvec(&(self, step)).expect("writing to a vector cannot fail");
-        Self(Sha256::digest(named)[..16].iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(Sha256::of(named)[..16].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
     pub fn as_str(&self) -> &str {
@@ -140,7 +140,7 @@ impl Fingerprint {
     /// Requests with the same effect have the same fingerprint: the order of keys and revisions does not matter, nor do pairs
     /// that a later one overrides.
     pub fn of(write: &Write, conditions: &[Condition]) -> Self {
-        let mut hash = Hash(Sha256::new());
+        let mut hash = Hash(Sha256::default());
         hash.bytes(b"vaultdb request 1");
         match write {
             Write::Set { pairs } => {
@@ -188,7 +188,7 @@ impl Fingerprint {
             hash.number(tags.len() as u64);
             tags.into_iter().for_each(|tag| hash.number(tag));
         }
-        Self(hash.0.finalize().into())
+        Self(hash.0.digest())
     }
 }
 

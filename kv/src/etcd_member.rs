@@ -3,11 +3,11 @@
 //! etcd adds a member before anybody knows its name. So the node is named after its first peer URL, and etcd's name is an attribute.
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::bad_input::BadInput;
 use crate::limits::NODE_NAME_BYTES_MAX;
 use crate::member::check_address;
+use crate::sha256::Sha256;
 use crate::text::hex;
 
 /// Of a member's name and all its URLs together.
@@ -84,7 +84,7 @@ impl Url {
         if name.len() <= NODE_NAME_BYTES_MAX && !self.address.starts_with('[') {
             return name;
         }
-        let hash = hex(&Sha256::digest(&self.address)[..8]);
+        let hash = hex(&Sha256::of(&self.address)[..8]);
         let beginning = &name[..name.len().min(NODE_NAME_BYTES_MAX - hash.len() - 1)];
         format!("{}-{hash}", beginning.trim_start_matches('-'))
     }

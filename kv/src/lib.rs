@@ -38,6 +38,7 @@ mod search;
 mod secret_file;
 mod session;
 pub mod settings;
+mod sha256;
 mod slow_request;
 pub mod text;
 pub mod tokens;
@@ -69,12 +70,13 @@ pub use key_union::KeyUnion;
 pub use lease::{
     Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseState, LeaseTerms, LeaseTime, LeaseUpdate, Ttl,
 };
-pub use listing::{EncodeItem, ListItem, ListQuery, Page, PageFiller, PageRequest};
+pub use listing::{BlobId, EncodeItem, ListItem, ListQuery, OmittedBlob, Page, PageFiller, PageRequest};
 pub use member::{majority, Health, MemberAddr, MemberRole, NodeId, NodeMode};
 pub use moment::Moment;
 pub use search::Search;
 pub use session::Session;
 pub use settings::Settings;
+pub use sha256::{Sha256, SHA256_BYTES};
 pub use slow_request::{SlowRequest, StageTime};
 pub use tokens::{TokenOutcome, Tokens};
 pub use version::Versions;

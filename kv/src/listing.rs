@@ -29,6 +29,25 @@ pub struct ListQuery {
     pub search: Option<Search>,
     /// Lists only the keys in these ranges, which are in ascending order and do not overlap.
     pub within: Option<Arc<[KeyBounds]>>,
+    /// Lists an empty value in place of each one that is stored apart from its key, and names those in [`Page::blobs`].
+    pub omits_blobs: bool,
+}
+
+/// Names a large value that the store keeps apart from its key. Such values lie on the disk in the order of these names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlobId {
+    pub revision: Revision,
+    /// Tells the values of one revision apart.
+    pub index: u32,
+}
+
+/// A value that a page has left out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OmittedBlob {
+    /// The number of its item in the page, from 0.
+    pub item: usize,
+    pub id: BlobId,
+    pub bytes: u32,
 }
 
 impl ListQuery {
@@ -122,11 +141,13 @@ pub struct Page {
     pub passed: usize,
     /// The last key that was passed, if there are more.
     pub next: Option<Key>,
+    /// See [`ListQuery::omits_blobs`].
+    pub blobs: Vec<OmittedBlob>,
 }
 
 impl Page {
     pub fn empty() -> Self {
-        Self { body: Vec::new(), items: 0, passed: 0, next: None }
+        Self { body: Vec::new(), items: 0, passed: 0, next: None, blobs: Vec::new() }
     }
 }
 
@@ -187,6 +208,32 @@ impl<'r> PageFiller<'r> {
             self.ranges = query.ranges(Some(&last)).into_iter();
         }
         !item.is_folder()
+    }
+
+    /// Like [`PageFiller::push`], for a key whose value is left out.
+    pub fn push_without_blob(&mut self, stored: ListItem<'_>, id: BlobId, bytes: u32) -> bool {
+        let item = self.page.items;
+        let goes_on = self.push(stored);
+        if self.page.items > item {
+            self.page.blobs.push(OmittedBlob { item, id, bytes });
+        }
+        goes_on
+    }
+
+    /// Makes room for keys that are about to be pushed, and have `bytes` with their values. A page that grew in steps would be copied.
+    pub fn reserve(&mut self, keys: usize, bytes: usize) {
+        // A search keeps few of the keys, and a small addition is left to the usual steps.
+        if self.request.query.search.is_none() && bytes > self.page.body.len() {
+            self.page.body.reserve_exact(bytes.min(self.request.bytes_max) + keys * ITEM_EXTRA_BYTES);
+        }
+    }
+
+    /// Whether [`PageFiller::push`] may end the scan within the next `keys`, which have `bytes` with their values and end with `last`.
+    /// A caller that collects keys before it pushes them asks this after each one, so that it reads few in vain.
+    pub fn may_end_scan(&self, keys: usize, bytes: usize, last: &[u8]) -> bool {
+        self.page.items + keys > self.request.items_max
+            || self.bytes + bytes > self.request.bytes_max
+            || self.request.query.folder_of(last).is_some()
     }
 
     fn encode(&mut self, item: &ListItem<'_>) {

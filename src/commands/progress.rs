@@ -21,8 +21,17 @@ pub fn of_bytes(activity: &str) -> ProgressBar {
     start(activity, "{spinner} {prefix}: {bytes}, {bytes_per_sec}")
 }
 
+/// Turns the result of [`of_bytes`] into a bar. The count may pass the estimate.
+pub fn set_estimated_bytes(progress: &ProgressBar, bytes: u64) {
+    progress.set_length(bytes);
+    progress
+        .set_style(style("{prefix} [{bar:24}] {bytes} of about {total_bytes}, {bytes_per_sec}, {eta} left"));
+    progress.reset_eta();
+}
+
 pub fn of_total_bytes(activity: &str, bytes: u64) -> ProgressBar {
-    let progress = start(activity, "{prefix} [{bar:24}] {bytes} of {total_bytes}, {eta} left");
+    let progress =
+        start(activity, "{prefix} [{bar:24}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left");
     progress.set_length(bytes);
     progress
 }

@@ -5,6 +5,7 @@ use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use vaultdb_kv::backup::{BackupDamage, BackupDecoder, BackupHeader, BackupSummary, DecodeError, Piece};
+use vaultdb_kv::SHA256_BYTES;
 
 use crate::error::StorageError;
 
@@ -25,6 +26,8 @@ pub struct BackupFile<R = File> {
     source: BufReader<R>,
     decoder: BackupDecoder,
     buffer: Vec<u8>,
+    /// What followed the trailer.
+    padding: Vec<u8>,
 }
 
 impl BackupFile {
@@ -38,11 +41,17 @@ impl<R: Read> BackupFile<R> {
     /// `path` names the source in errors.
     pub fn new(path: &Path, source: R) -> Self {
         let source = BufReader::new(source);
-        Self { path: path.into(), source, decoder: BackupDecoder::default(), buffer: Vec::new() }
+        Self {
+            path: path.into(),
+            source,
+            decoder: BackupDecoder::default(),
+            buffer: Vec::new(),
+            padding: Vec::new(),
+        }
     }
 
     /// Reads the source to its end and verifies all checksums.
-    pub fn verify(mut self) -> Result<(BackupHeader, BackupSummary), BackupError> {
+    pub fn verify(&mut self) -> Result<(BackupHeader, BackupSummary), BackupError> {
         let mut header = None;
         loop {
             match self.next_piece()? {
@@ -54,6 +63,13 @@ impl<R: Read> BackupFile<R> {
                 None => unreachable!("the end comes before there is nothing more"),
             }
         }
+    }
+
+    /// Returns the SHA-256 of the whole source, once its end has been read.
+    pub fn source_sha256(&self) -> [u8; SHA256_BYTES] {
+        let mut hash = self.decoder.hash();
+        hash.update(&self.padding);
+        hash.digest()
     }
 
     /// `None` after the end. Data after the end is an error.
@@ -78,6 +94,7 @@ impl<R: Read> BackupFile<R> {
                 if self.fill(padding.len() + 1)? > 0 && self.buffer != padding {
                     return Err(self.damaged(self.decoder.cut_off(0)));
                 }
+                self.padding = std::mem::take(&mut self.buffer);
             }
             if piece.is_some() {
                 return Ok(piece);

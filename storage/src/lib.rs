@@ -48,6 +48,7 @@ pub use history::change_log::{ChangeFilter, RevisionSummary};
 pub use history::pins::HistoryPin;
 pub use history::reader::{ScanProgress, StoredKey};
 pub use options::{StoreOptions, Thresholds};
+pub use page_cache::evict_from_page_cache;
 pub use snapshot::content::Snapshot;
 pub use snapshot::description::{SnapshotFile, SnapshotMeta};
 pub use snapshot::directory::remove_incoming_snapshots;

@@ -133,6 +133,11 @@ pub(crate) fn evict(file: &File, bytes: Option<NonZeroU64>) {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn evict(_: &File, _: Option<NonZeroU64>) {}
 
+/// Evicts the pages of a file that are on the disk.
+pub fn evict_from_page_cache(file: &File) {
+    evict(file, None);
+}
+
 pub(crate) fn evict_path(path: &Path) {
     if let Ok(file) = File::open(path) {
         evict(&file, None);

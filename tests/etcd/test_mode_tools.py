@@ -1,5 +1,6 @@
 """In etcd's place, VAULTDB_HADDR gives the commands and the dashboard, and the continuous backup restores a whole cluster."""
 
+import base64
 import json
 import re
 import shutil
@@ -177,6 +178,25 @@ def test_a_first_member_restores_alone_but_gives_way_to_its_cluster(site):
     site.start_all([0])
     site.start_all([1, 2])
     site.wait_until("m0 withdraws", lambda: "second cluster" in site.request(0, "/v3/kv/put", {"key": "YQ=="})[1])
+
+
+def test_a_snapshot_has_the_large_values_that_were_left_out_of_its_sort(site):
+    def put(number, version):
+        value = bytes([version, number % 256]) * (number * 37 % 5_000)
+        return {"request_put": {"key": base64.b64encode(b"%03d" % number).decode(), "value": base64.b64encode(value).decode()}}
+
+    def all_keys(node):
+        return json.loads(site.request(node, "/v3/kv/range", {"key": "AA==", "range_end": "AA=="})[1])["kvs"]
+
+    site.start_all([3])
+    # The keys of a revision are far apart, and some are written twice.
+    for version, first in enumerate([*range(20), 3, 11]):
+        assert site.request(3, "/v3/kv/txn", {"success": [put(number, version) for number in range(first, 800, 20)]})[0] == 200
+    site.ctl(3, "snapshot save saved.db")
+    site.variables["VAULTDB_RESTORE_FROM"] = "saved.db"
+    site.start_all([0])
+    restored = all_keys(0)
+    assert len(restored) == 800 and restored == all_keys(3)
 
 
 def test_a_failing_backup_shows_in_the_metrics_until_it_is_turned_off(site):

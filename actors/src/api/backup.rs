@@ -1,4 +1,7 @@
 //! A backup of one revision, as a stream whose reader can tell whether it is complete.
+//!
+//! Three stages overlap: the store reads a page, the blocking pool encodes and hashes the one before it, and the caller sends the one
+//! before that. Each stage waits for the next, so a backup holds three pages.
 
 use std::io;
 use std::rc::Rc;
@@ -6,25 +9,33 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::stream::{iter, try_unfold, Stream, StreamExt, TryStreamExt};
+use futures::stream::{iter, try_unfold, LocalBoxStream, Stream, StreamExt, TryStreamExt};
+use tokio::sync::OwnedSemaphorePermit;
+use vaultdb_consensus::tasks::spawn_blocking;
 use vaultdb_kv::backup::{
     credential_frames, encode_record, BackupEncoder, BackupFormat, BackupHeader, CredentialFrame, Protection,
 };
 use vaultdb_kv::{
-    unix_ms, version, ClusterSecret, Consistency, Freshness, Lease, LeaseId, ListQuery, Overload, Page,
-    ReadError, Tokens,
+    unix_ms, version, BlobId, ClusterSecret, Consistency, Freshness, Lease, LeaseId, ListQuery, Overload,
+    Page, ReadError, Tokens, Value,
 };
 use vaultdb_storage::LogId;
 
 use crate::api::leases::PAGE_ITEMS_MAX;
-use crate::api::page_stream::{PageStream, StreamedListing};
+use crate::api::page_stream::{PageStream, StreamedListing, PAGE_BYTES};
 use crate::api::quotas;
+use crate::api::run_ahead::run_ahead;
 use crate::api::transactions::read_history;
 use crate::fairness::cost::KEY_COST;
 use crate::fairness::Flow;
 use crate::handle::WorkerHandle;
-use crate::store::blocking::read_disk;
+use crate::store::blocking::{as_bulk_work, read_disk};
 use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED};
+
+/// The backups of a node that run as pipelines: one for the archive, and one for an operator.
+pub(crate) const BACKUP_PIPELINES_MAX: usize = 2;
+/// A page changes its thread several times, and the disk reads only the values of one page at once. Both favor large pages.
+const PIPELINE_PAGE_BYTES: usize = 1 << 20;
 
 pub struct Backup {
     pub header: BackupHeader,
@@ -44,10 +55,16 @@ pub enum Padding {
     Etcd,
 }
 
-enum Part {
-    Credentials(CredentialFrame),
+/// What one read of the store returns.
+pub enum BackupPart {
     Leases(Vec<Lease>),
     Keys(Page),
+}
+
+/// What a frame holds, between the header and the trailer.
+enum Content {
+    Credentials(CredentialFrame),
+    Part(BackupPart),
 }
 
 impl Backup {
@@ -97,7 +114,7 @@ impl Backup {
         Self { protection, ..self }
     }
 
-    /// `format`: the newest one that the client reads. `timeout` applies to each page.
+    /// Returns the bytes of the backup. `format` is the newest one that the client reads. `timeout` applies to each page.
     pub fn stream(
         mut self,
         worker: &WorkerHandle,
@@ -105,37 +122,99 @@ impl Backup {
         timeout: Duration,
         padding: Padding,
     ) -> Result<impl Stream<Item = io::Result<Bytes>>, Overload> {
-        let streamed = Rc::new(self.keys.register(worker, &self.listing)?);
-        let keys = self.keys.pages_of(streamed.clone(), self.first, timeout).map_ok(Part::Keys);
-        let credentials = self.credentials.filter(|_| format >= BackupFormat::V3);
+        let credentials = self.credentials.take().filter(|_| format >= BackupFormat::V3);
         let format = if credentials.is_some() { format } else { format.min(BackupFormat::V2) };
         if credentials.is_none() && worker.state().options.cluster_secrets.is_some() {
             self.header.omitted = Some("tokens, users and roles, which need format 3".into());
         }
-        let credentials =
-            credentials.map(|(tokens, secret)| credential_frames(&tokens, secret.as_ref(), self.protection));
-        let (mut encoder, beginning) = BackupEncoder::begin(&self.header, format, self.has_leases);
-        let holds_leases = encoder.holds_leases();
-        if self.has_leases && !holds_leases {
+        let (encoder, beginning) = BackupEncoder::begin(&self.header, format, self.has_leases);
+        if self.has_leases && !encoder.holds_leases() {
             log::warn!(
                 "a backup omits the leases, because its client reads only format {}: use vaultdb 0.3.0 or later",
                 format as u8
             );
+            self.has_leases = false;
         }
-        let leases =
-            (self.has_leases && holds_leases).then(|| lease_pages(worker.clone(), streamed, timeout));
-        let leases = iter(leases).flatten().map_ok(Part::Leases);
-        let credentials = credentials.into_iter().flatten().map(Part::Credentials);
-        let parts = iter(credentials).map(Ok).chain(leases).chain(keys);
-        Ok(iter([Ok(beginning.into())])
-            .chain(parts.map_ok(move |part| part.encode(&mut encoder, padding).into())))
+        let credentials =
+            credentials.map(|(tokens, secret)| credential_frames(&tokens, secret.as_ref(), self.protection));
+        let credentials = iter(credentials.into_iter().flatten().map(Content::Credentials).map(Ok));
+        let pipeline = Pipeline::of(worker);
+        let streamed = Arc::new(self.keys.register(worker, &self.listing)?);
+        let parts = self.read(worker, streamed, &pipeline, timeout).map_ok(Content::Part);
+        let frames = encode(credentials.chain(parts), encoder, padding);
+        Ok(iter([Ok(beginning.into())]).chain(pipeline.stage(frames)))
+    }
+
+    /// For a caller that writes the keys in another order. The stream has the leases and keys, and leaves the large values to the
+    /// [`BlobReader`]. Only [`BackupPart::is_last`] tells that the stream is complete.
+    pub fn without_blobs(
+        mut self,
+        worker: &WorkerHandle,
+        timeout: Duration,
+    ) -> Result<(impl Stream<Item = io::Result<BackupPart>>, BlobReader), Overload> {
+        self.keys.query.omits_blobs = true;
+        let streamed = Arc::new(self.keys.register(worker, &self.listing)?);
+        let parts = self.read(worker, streamed.clone(), &Pipeline::of(worker), timeout);
+        Ok((parts, BlobReader(streamed)))
+    }
+
+    fn read(
+        self,
+        worker: &WorkerHandle,
+        streamed: Arc<StreamedListing>,
+        pipeline: &Pipeline,
+        timeout: Duration,
+    ) -> LocalBoxStream<'static, io::Result<BackupPart>> {
+        let keys = self.keys.pages_of(worker, streamed.clone(), self.first, pipeline.page_bytes(), timeout);
+        let leases = self.has_leases.then(|| lease_pages(worker.clone(), streamed, timeout));
+        let leases = iter(leases).flatten().map_ok(BackupPart::Leases);
+        pipeline.stage(leases.chain(keys.map_ok(BackupPart::Keys)))
+    }
+}
+
+/// Reads the values that [`Backup::without_blobs`] has left out, from the same state. It may be sent to another thread.
+pub struct BlobReader(Arc<StreamedListing>);
+
+impl BlobReader {
+    /// Blocks, also to yield to writes. The state expires unless this is called regularly, if need be without any ID.
+    pub fn read(&self, ids: &[BlobId]) -> io::Result<Vec<Value>> {
+        let listing = self.0.resume()?;
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let replica = self.0.node.replica().ok_or_else(|| io::Error::other(ReadError::Unavailable))?;
+        std::thread::sleep(replica.stages().bulk.delay(Instant::now()));
+        as_bulk_work(&**replica, || listing.blobs(ids)).map_err(io::Error::other)
+    }
+}
+
+/// The right to overlap the stages of a backup, if the node has the memory. Without it, they take turns on one small page.
+struct Pipeline(Option<Rc<OwnedSemaphorePermit>>);
+
+impl Pipeline {
+    fn of(worker: &WorkerHandle) -> Self {
+        Self(worker.state().backup_pipelines.clone().try_acquire_owned().ok().map(Rc::new))
+    }
+
+    fn page_bytes(&self) -> usize {
+        if self.0.is_some() {
+            PIPELINE_PAGE_BYTES
+        } else {
+            PAGE_BYTES
+        }
+    }
+
+    fn stage<T: 'static>(&self, items: impl Stream<Item = T> + 'static) -> LocalBoxStream<'static, T> {
+        let Some(permit) = self.0.clone() else { return items.boxed_local() };
+        // The closure keeps the permit for as long as an item may wait in the stage.
+        run_ahead(items).inspect(move |_| _ = &permit).boxed_local()
     }
 }
 
 /// The leases come from the same state as the keys. A moment later, a write may have replaced a key and so ended its lease.
 fn lease_pages(
     worker: WorkerHandle,
-    streamed: Rc<StreamedListing>,
+    streamed: Arc<StreamedListing>,
     timeout: Duration,
 ) -> impl Stream<Item = io::Result<Vec<Lease>>> {
     try_unfold((worker, streamed, None), move |(worker, streamed, after)| async move {
@@ -157,20 +236,40 @@ async fn read_leases(
     read_disk(&worker.state().history_reads, KEY_COST, deadline, ReadError::TimedOut, read).await
 }
 
-impl Part {
+/// Encodes and hashes on the blocking pool, so that the other clients of this worker do not wait.
+fn encode(
+    contents: impl Stream<Item = io::Result<Content>> + 'static,
+    encoder: BackupEncoder,
+    padding: Padding,
+) -> impl Stream<Item = io::Result<Bytes>> {
+    try_unfold((contents.boxed_local(), encoder), move |(mut contents, mut encoder)| async move {
+        let Some(content) = contents.try_next().await? else { return Ok(None) };
+        let encoded = spawn_blocking(move || (content.encode(&mut encoder, padding), encoder));
+        let (frames, encoder) = encoded.await?;
+        Ok(Some((frames.into(), (contents, encoder))))
+    })
+}
+
+impl Content {
     fn encode(self, encoder: &mut BackupEncoder, padding: Padding) -> Vec<u8> {
         let page = match self {
-            Part::Credentials(frame) => return encoder.credentials(&frame),
-            Part::Leases(leases) => return encoder.leases(&leases),
-            Part::Keys(page) => page,
+            Content::Credentials(frame) => return encoder.credentials(&frame),
+            Content::Part(BackupPart::Leases(leases)) => return encoder.leases(&leases),
+            Content::Part(BackupPart::Keys(page)) => page,
         };
-        let mut block = encoder.block(page.items, &page.body);
+        let mut frames = encoder.block(page.items, &page.body);
         if page.next.is_none() {
-            block.extend(encoder.end());
+            frames.extend(encoder.end());
             if padding == Padding::Etcd {
-                block.extend(encoder.padding());
+                frames.extend(encoder.padding());
             }
         }
-        block
+        frames
+    }
+}
+
+impl BackupPart {
+    pub fn is_last(&self) -> bool {
+        matches!(self, BackupPart::Keys(Page { next: None, .. }))
     }
 }

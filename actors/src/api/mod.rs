@@ -13,6 +13,7 @@ pub(crate) mod page_stream;
 pub(crate) mod probes;
 pub mod quotas;
 pub(crate) mod range_pages;
+mod run_ahead;
 pub mod settings;
 pub mod tokens;
 pub(crate) mod transactions;

@@ -1,18 +1,19 @@
 //! Reads a whole range of one revision in small pages, each when the client has taken the one before.
 
 use std::io;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::stream::{try_unfold, Stream};
 use vaultdb_kv::{EncodeItem, Freshness, Key, ListQuery, Overload, Page, PageRequest, ReadError};
 
 use crate::handle::WorkerHandle;
+use crate::node_state::NodeState;
 use crate::store::listings::{Listing, ListingId};
 use crate::store::ScanFrom;
 
 /// Bytes of keys and values that a stream reads from the store at once, and holds in memory.
-const PAGE_BYTES: usize = 256 * 1024;
+pub(crate) const PAGE_BYTES: usize = 256 * 1024;
 /// Items that a stream reads at once: empty values take more memory than they count.
 const PAGE_ITEMS: usize = 4_096;
 
@@ -32,13 +33,13 @@ impl PageStream {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<(Listing, Page), ReadError> {
-        worker.scan(ScanFrom::Now(freshness), self.request(None), deadline).await
+        worker.scan(ScanFrom::Now(freshness), self.request(None, PAGE_BYTES), deadline).await
     }
 
-    fn request(&self, after: Option<Key>) -> PageRequest {
+    fn request(&self, after: Option<Key>, bytes_max: usize) -> PageRequest {
         let items_max = self.items_max.unwrap_or(usize::MAX).min(PAGE_ITEMS);
         let (query, encode) = (self.query.clone(), self.encode);
-        PageRequest { query, after, items_max, bytes_max: PAGE_BYTES, encode }
+        PageRequest { query, after, items_max, bytes_max, encode }
     }
 
     /// Streams all pages from `first` on. After an error, abort the answer, so that no client mistakes a part for the whole.
@@ -50,7 +51,7 @@ impl PageStream {
         timeout: Duration,
     ) -> Result<impl Stream<Item = io::Result<Page>>, Overload> {
         let streamed = self.register(worker, listing)?;
-        Ok(self.pages_of(streamed.into(), first, timeout))
+        Ok(self.pages_of(worker, streamed.into(), first, PAGE_BYTES, timeout))
     }
 
     pub(crate) fn register(
@@ -60,22 +61,24 @@ impl PageStream {
     ) -> Result<StreamedListing, Overload> {
         let id = worker.listings().stream(listing.clone(), self.streams_max, Instant::now());
         let id = id.ok_or(Overload { max: self.streams_max, noun: "streamed listings" })?;
-        Ok(StreamedListing { worker: worker.clone(), id })
+        Ok(StreamedListing { node: worker.shared_state(), id })
     }
 
-    /// Like [`PageStream::pages`], for a caller that also reads the listing itself.
+    /// Like [`PageStream::pages`], for a caller that also reads the listing itself, and chooses the size of the later pages.
     pub(crate) fn pages_of(
         self,
-        streamed: Rc<StreamedListing>,
+        worker: &WorkerHandle,
+        streamed: Arc<StreamedListing>,
         first: Page,
+        page_bytes: usize,
         timeout: Duration,
     ) -> impl Stream<Item = io::Result<Page>> {
-        let state = (self, streamed, Next::Page(first));
-        try_unfold(state, move |(mut stream, streamed, next)| async move {
+        let state = (self, worker.clone(), streamed, Next::Page(first));
+        try_unfold(state, move |(mut stream, worker, streamed, next)| async move {
             let page = match next {
                 Next::Page(page) => page,
                 Next::After(key) => {
-                    let read = streamed.read(stream.request(Some(key)), timeout).await;
+                    let read = streamed.read(&worker, stream.request(Some(key), page_bytes), timeout).await;
                     read.inspect_err(|error| log::warn!("a stream of keys was aborted: {error}"))?
                 }
                 Next::End => return Ok::<_, io::Error>(None),
@@ -85,7 +88,7 @@ impl PageStream {
                 Some(last) if stream.items_max != Some(0) => Next::After(last.clone()),
                 Some(_) | None => Next::End,
             };
-            Ok(Some((page, (stream, streamed, next))))
+            Ok(Some((page, (stream, worker, streamed, next))))
         })
     }
 }
@@ -100,25 +103,24 @@ enum Next {
 /// One of the node's streamed listings, released on drop. Between two pages only the id is held, so that the
 /// listing can expire if the client stops reading.
 pub(crate) struct StreamedListing {
-    worker: WorkerHandle,
+    pub(crate) node: Arc<NodeState>,
     id: ListingId,
 }
 
 impl StreamedListing {
     pub(crate) fn resume(&self) -> io::Result<Listing> {
-        let listing = self.worker.listings().resume(self.id, Instant::now());
+        let listing = self.node.listings.resume(self.id, Instant::now());
         listing.ok_or_else(|| io::Error::other("the client read nothing for too long"))
     }
 
-    async fn read(&self, request: PageRequest, timeout: Duration) -> io::Result<Page> {
-        let scanned =
-            self.worker.scan(ScanFrom::Listing(self.resume()?), request, Instant::now() + timeout).await;
+    async fn read(&self, worker: &WorkerHandle, request: PageRequest, timeout: Duration) -> io::Result<Page> {
+        let scanned = worker.scan(ScanFrom::Listing(self.resume()?), request, Instant::now() + timeout).await;
         scanned.map(|(_, page)| page).map_err(io::Error::other)
     }
 }
 
 impl Drop for StreamedListing {
     fn drop(&mut self) {
-        self.worker.listings().forget(self.id);
+        self.node.listings.forget(self.id);
     }
 }

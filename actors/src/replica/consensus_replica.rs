@@ -12,8 +12,8 @@ use vaultdb_consensus::api::{
 use vaultdb_consensus::write_latency::Stages;
 use vaultdb_consensus::{Consensus, IntegrityStatus, SplitBrainStatus};
 use vaultdb_kv::{
-    Applied, ApplyResult, Freshness, Key, Lease, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision,
-    Tokens, Versioned,
+    Applied, ApplyResult, BlobId, Freshness, Key, Lease, LeaseId, LeaseTime, Page, PageRequest, ReadError,
+    Revision, Tokens, Value, Versioned,
 };
 use vaultdb_storage::{
     EntryFate, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats, View as StoreView,
@@ -58,6 +58,10 @@ impl View for StoreView {
 
     fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadError> {
         Ok(StoreView::leases(self, after, leases_max)?)
+    }
+
+    fn blobs(&self, ids: &[BlobId]) -> Result<Vec<Value>, ReadError> {
+        Ok(StoreView::blobs(self, ids)?)
     }
 }
 

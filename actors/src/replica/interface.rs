@@ -14,8 +14,8 @@ use vaultdb_consensus::api::{
 use vaultdb_consensus::write_latency::Stages;
 use vaultdb_consensus::{Consensus, IntegrityStatus, SplitBrainStatus};
 use vaultdb_kv::{
-    AdminError, Command, Freshness, Key, Lease, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError,
-    Revision, Tokens, Versioned,
+    AdminError, BlobId, Command, Freshness, Key, Lease, LeaseId, LeaseTime, NodeId, Page, PageRequest,
+    ReadError, Revision, Tokens, Value, Versioned,
 };
 use vaultdb_storage::{EntryFate, LogId, Lookup, StateMachine, StoreStats};
 
@@ -54,6 +54,8 @@ pub trait View: Send + Sync + 'static {
     fn page(&self, request: &PageRequest) -> Result<Page, ReadError>;
     /// See [`vaultdb_storage::View::leases`]. Call it on a blocking thread, too.
     fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadError>;
+    /// See [`vaultdb_storage::View::blobs`]. Call it on a blocking thread, too.
+    fn blobs(&self, ids: &[BlobId]) -> Result<Vec<Value>, ReadError>;
 }
 
 /// How long data has been waiting to be written to disk; zero if none waits.

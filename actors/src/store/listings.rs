@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use vaultdb_kv::{Consistency, Lease, LeaseId, ListQuery, Page, PageRequest, ReadError, Revision};
+use vaultdb_kv::{
+    BlobId, Consistency, Lease, LeaseId, ListQuery, Page, PageRequest, ReadError, Revision, Value,
+};
 use vaultdb_storage::LogId;
 
 use crate::replica::View;
@@ -71,6 +73,11 @@ impl Listing {
     /// See [`View::leases`].
     pub(crate) fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadError> {
         self.0.view.leases(after, leases_max)
+    }
+
+    /// See [`View::blobs`].
+    pub(crate) fn blobs(&self, ids: &[BlobId]) -> Result<Vec<Value>, ReadError> {
+        self.0.view.blobs(ids)
     }
 }
 
@@ -223,6 +230,10 @@ mod tests {
         }
 
         fn leases(&self, _: Option<LeaseId>, _: usize) -> Result<Vec<Lease>, ReadError> {
+            Ok(Vec::new())
+        }
+
+        fn blobs(&self, _: &[BlobId]) -> Result<Vec<Value>, ReadError> {
             Ok(Vec::new())
         }
     }

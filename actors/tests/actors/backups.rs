@@ -1,4 +1,4 @@
-//! A backup has the leases of its revision, whatever is written while it is read.
+//! A backup has the state of its revision, whatever is written or read meanwhile.
 
 use std::time::Duration;
 
@@ -24,6 +24,16 @@ fn write_sessions(node: &TestNode) -> Vec<LeaseId> {
     ids
 }
 
+fn decode(mut backup: &[u8]) -> Vec<Piece> {
+    let mut decoder = BackupDecoder::default();
+    let mut pieces = Vec::new();
+    while !backup.is_empty() {
+        let next = backup.split_off(..decoder.wants()).unwrap();
+        pieces.extend(decoder.take(next).unwrap());
+    }
+    pieces
+}
+
 #[actix::test]
 async fn a_backup_has_the_leases_that_later_writes_have_ended() {
     let node = TestNode::start(options()).await;
@@ -34,12 +44,38 @@ async fn a_backup_has_the_leases_that_later_writes_have_ended() {
 
     let stream = backup.stream(&node.worker, BackupFormat::NEWEST, Duration::from_secs(20), Padding::None);
     let bytes = stream.unwrap().try_collect::<Vec<_>>().await.unwrap().concat();
-    let (mut decoder, mut rest, mut saved) = (BackupDecoder::default(), &bytes[..], Vec::new());
-    while !rest.is_empty() {
-        if let Some(Piece::Leases(leases)) = decoder.take(rest.split_off(..decoder.wants()).unwrap()).unwrap()
-        {
+    let mut saved = Vec::new();
+    for piece in decode(&bytes) {
+        if let Piece::Leases(leases) = piece {
             saved.extend(leases.iter().map(|lease| lease.terms.id));
         }
     }
     assert_eq!(saved, expected);
+}
+
+/// Only the first two run as pipelines, and none is read until all have begun.
+#[actix::test]
+async fn backups_that_wait_for_their_clients_do_not_hold_up_another_one() {
+    let node = TestNode::start(options()).await;
+    let expected =
+        Vec::from_iter((10..50).map(|number| (key(&number.to_string()), vec![number; 200_000].into())));
+    for pair in &expected {
+        node.fake.commit(Command::from(Write::Set { pairs: vec![pair.clone()] }));
+    }
+    let mut streams = Vec::new();
+    for _ in 0..4 {
+        let backup = Backup::begin(&node.worker, Consistency::Stale.into(), within(20_000)).await.unwrap();
+        let stream =
+            backup.stream(&node.worker, BackupFormat::NEWEST, Duration::from_secs(20), Padding::None);
+        streams.push(stream.unwrap());
+    }
+    node.fake.commit(Command::Delete { key: key("49") });
+
+    for stream in streams.into_iter().rev() {
+        let pieces = decode(&stream.try_collect::<Vec<_>>().await.unwrap().concat());
+        assert!(matches!(pieces.last(), Some(Piece::End(_))));
+        let records =
+            pieces.into_iter().flat_map(|piece| if let Piece::Block(all) = piece { all } else { Vec::new() });
+        assert!(records.map(|(key, stored)| (key, stored.value)).eq(expected.clone()));
+    }
 }

@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, ObjectStoreExt, PutMode, PutPayload};
 use tokio::runtime::Handle;
-use tokio::task::spawn_blocking;
+use tokio::task::{spawn_blocking, JoinSet};
 use tokio::time::timeout;
 use vaultdb_kv::version;
 
@@ -25,7 +25,7 @@ const WRITE: &str = "write to";
 /// S3 takes no more. Cloudflare's R2 also demands that all but the last have the same size.
 const PARTS_MAX: u64 = 10_000;
 const PART_BYTES_MIN: u64 = 8 << 20;
-/// One part is in memory. This allows objects of 625 GiB.
+/// Two parts are in memory: one is sent while the next is filled. This allows objects of 625 GiB.
 const PART_BYTES_MAX: u64 = 64 << 20;
 /// An object may be this many times as large as expected.
 const ESTIMATE_MARGIN: u64 = 2;
@@ -45,6 +45,8 @@ struct Upload {
     unsent: VecDeque<Bytes>,
     unsent_bytes: u64,
     multipart: Option<Box<dyn MultipartUpload>>,
+    /// Has the task that sends the last part. A set ends its tasks when it is dropped.
+    sending: JoinSet<Result<(), ArchiveError>>,
     parts: u64,
     part_bytes: u64,
 }
@@ -60,6 +62,7 @@ impl ObjectWriter {
             unsent: VecDeque::new(),
             unsent_bytes: 0,
             multipart: None,
+            sending: JoinSet::new(),
             parts: 0,
             part_bytes: match archive.location() {
                 Location::S3 { .. } => part_bytes(object.bytes),
@@ -99,13 +102,16 @@ impl ObjectWriter {
     /// [`ArchiveError::Store`]. The object may exist all the same, but only whole.
     pub async fn finish(self) -> Result<Object, ArchiveError> {
         let Self { compression, mut encryption, mut upload } = self;
-        if let Some(mut compression) = compression {
-            upload.push(encryption.push(compression.end_frame().await)).await?;
+        if let Some(compression) = compression {
+            for frame in compression.finish().await {
+                upload.push(encryption.push(frame)).await?;
+            }
         }
         upload.push(encryption.end()).await?;
         if upload.multipart.is_some() && upload.unsent_bytes > 0 {
             upload.send_part(upload.unsent_bytes).await?;
         }
+        upload.wait_for_part().await?;
         match &mut upload.multipart {
             Some(multipart) => drop(upload.archive.step(WRITE, multipart.complete()).await?),
             None => upload.put().await?,
@@ -127,6 +133,7 @@ impl Upload {
         Ok(())
     }
 
+    /// Starts to send a part, once the previous one has arrived.
     async fn send_part(&mut self, bytes: u64) -> Result<(), ArchiveError> {
         if self.parts == PARTS_MAX && matches!(self.archive.location(), Location::S3 { .. }) {
             let mebibytes = self.part_bytes >> 20;
@@ -134,13 +141,21 @@ impl Upload {
                 format!("the backup exceeds {PARTS_MAX} parts of {mebibytes} MiB: back up to a directory");
             return Err(self.archive.failed(WRITE, cause));
         }
+        self.wait_for_part().await?;
         let (payload, path) = (self.take(bytes), self.path());
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
             none => none.insert(self.archive.step(WRITE, begin_multipart(&self.archive, path)).await?),
         };
         self.parts += 1;
-        self.archive.step(WRITE, multipart.put_part(payload)).await
+        let sent = multipart.put_part(payload);
+        let archive = self.archive.clone();
+        self.sending.spawn(async move { archive.step(WRITE, sent).await });
+        Ok(())
+    }
+
+    async fn wait_for_part(&mut self) -> Result<(), ArchiveError> {
+        self.sending.join_next().await.map_or(Ok(()), |sent| sent.expect("sending does not panic"))
     }
 
     async fn put(&mut self) -> Result<(), ArchiveError> {

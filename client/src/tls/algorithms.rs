@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use ::ring::digest;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::Signature;
@@ -14,7 +15,6 @@ use rustls::pki_types::{
 };
 use rustls::sign::{public_key_to_spki, Signer, SigningKey};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
-use sha2::{Digest, Sha256, Sha384, Sha512};
 
 /// What all TLS of VaultDB uses. `ring` builds in a fraction of the time of the alternatives.
 #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
@@ -97,19 +97,24 @@ enum Curve {
 struct Hash {
     scheme: SignatureScheme,
     id: AlgorithmIdentifier,
-    of: fn(&[u8]) -> Vec<u8>,
+    algorithm: &'static digest::Algorithm,
 }
 
-const SHA256: Hash =
-    Hash { scheme: SignatureScheme::ECDSA_NISTP256_SHA256, id: alg_id::ECDSA_SHA256, of: hash::<Sha256> };
-const SHA384: Hash =
-    Hash { scheme: SignatureScheme::ECDSA_NISTP384_SHA384, id: alg_id::ECDSA_SHA384, of: hash::<Sha384> };
-const SHA512: Hash =
-    Hash { scheme: SignatureScheme::ECDSA_NISTP521_SHA512, id: alg_id::ECDSA_SHA512, of: hash::<Sha512> };
-
-fn hash<D: Digest>(message: &[u8]) -> Vec<u8> {
-    D::digest(message).to_vec()
-}
+const SHA256: Hash = Hash {
+    scheme: SignatureScheme::ECDSA_NISTP256_SHA256,
+    id: alg_id::ECDSA_SHA256,
+    algorithm: &digest::SHA256,
+};
+const SHA384: Hash = Hash {
+    scheme: SignatureScheme::ECDSA_NISTP384_SHA384,
+    id: alg_id::ECDSA_SHA384,
+    algorithm: &digest::SHA384,
+};
+const SHA512: Hash = Hash {
+    scheme: SignatureScheme::ECDSA_NISTP521_SHA512,
+    id: alg_id::ECDSA_SHA512,
+    algorithm: &digest::SHA512,
+};
 
 #[derive(Debug)]
 struct Ecdsa {
@@ -128,14 +133,14 @@ static MORE_ECDSA: [Ecdsa; 5] = [
 
 impl SignatureVerificationAlgorithm for Ecdsa {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        let digest = (self.hash.of)(message);
+        let digest = digest::digest(self.hash.algorithm, message);
         let verify = || match self.curve {
             Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(key)?
-                .verify_prehash(&digest, &p256::ecdsa::Signature::from_der(signature)?),
+                .verify_prehash(digest.as_ref(), &p256::ecdsa::Signature::from_der(signature)?),
             Curve::P384 => p384::ecdsa::VerifyingKey::from_sec1_bytes(key)?
-                .verify_prehash(&digest, &p384::ecdsa::Signature::from_der(signature)?),
+                .verify_prehash(digest.as_ref(), &p384::ecdsa::Signature::from_der(signature)?),
             Curve::P521 => p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?
-                .verify_prehash(&digest, &Signature::from_der(signature)?),
+                .verify_prehash(digest.as_ref(), &Signature::from_der(signature)?),
         };
         verify().map_err(|_| InvalidSignature)
     }

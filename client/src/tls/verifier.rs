@@ -8,7 +8,7 @@ use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use sha2::{Digest, Sha256};
+use vaultdb_kv::Sha256;
 
 use super::algorithms::provider;
 
@@ -25,7 +25,7 @@ pub(super) enum Verifier {
 /// If it is no certificate.
 pub fn pin_of(certificate: &CertificateDer<'_>) -> Result<[u8; 32], Error> {
     let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
-    Ok(Sha256::digest(&key).into())
+    Ok(Sha256::of(&key))
 }
 
 /// Whether a certificate has the name and the key of one of these authorities.

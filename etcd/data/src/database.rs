@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use rustix::fs::{flock, FlockOperation};
 use rustix::io::Errno;
-use sha2::{Digest, Sha256};
 use vaultdb_kv::backup::Piece;
 use vaultdb_kv::text::hex;
 use vaultdb_kv::users::Users;
+use vaultdb_kv::Sha256;
 use vaultdb_kv::{KeyBounds, Revision, Tokens};
 
 use crate::auth::read_users;
@@ -97,7 +97,7 @@ impl Database {
 
     /// Of the keys with their history, the leases, the users and the roles.
     pub(crate) fn hash(&self) -> Result<String> {
-        let mut hash = Sha256::new();
+        let mut hash = Sha256::default();
         for bucket in [KEYS, LEASES, AUTH, USERS, ROLES] {
             self.file.scan(bucket, |key, value| {
                 for part in [key, &value] {
@@ -107,7 +107,7 @@ impl Database {
                 Ok(())
             })?;
         }
-        Ok(hex(&hash.finalize()))
+        Ok(hex(&hash.digest()))
     }
 
     pub(crate) fn refuse_corrupt(&self) -> Result<()> {
@@ -165,14 +165,14 @@ fn verified_bytes(file: &Arc<File>) -> Result<u64> {
         SHA256_BYTES => {}
         _ => return Err(damaged(format!("it ends within a page, after {all} bytes"))),
     }
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     let mut pages = Section::open(file, 0..bytes, BUFFER_BYTES);
     while let chunk @ [_, ..] = pages.fill_buf()? {
         let count = chunk.len();
         hash.update(chunk);
         pages.consume(count);
     }
-    match hash.finalize()[..] == read_bytes(&mut Section::open(file, bytes..all, 0), SHA256_BYTES as usize)? {
+    match hash.digest()[..] == read_bytes(&mut Section::open(file, bytes..all, 0), SHA256_BYTES as usize)? {
         true => Ok(bytes),
         false => Err(damaged("its content does not match the SHA-256 at its end")),
     }

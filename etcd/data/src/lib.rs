@@ -9,9 +9,11 @@
 
 mod auth;
 mod bbolt;
+mod changes;
 mod database;
 mod directory;
 mod error;
+mod hashed_output;
 mod members;
 mod records;
 mod schema;
@@ -22,6 +24,7 @@ mod wal;
 
 pub use auth::Auth;
 pub use bbolt::{is_database, MAGIC_END};
+pub use changes::ReadBlobs;
 pub use database::Database;
 pub use directory::{is_data_directory, DataDirectory, Membership};
 pub use error::EtcdDataError;

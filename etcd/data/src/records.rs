@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 use vaultdb_kv::backup::{Piece, Record};
 use vaultdb_kv::limits::{KEY_BYTES_MAX, LEASES_MAX, VALUE_BYTES_MAX_MAX};
+use vaultdb_kv::Sha256;
 use vaultdb_kv::{Key, KeyBounds, Lease, LeaseId, LeaseTerms, Ttl, Versioned};
 
 use crate::bbolt::BoltFile;
@@ -91,7 +91,7 @@ fn sort_changes(file: &BoltFile, bounds: &KeyBounds, scratch_dir: &Path) -> Resu
         }
         // Such a key is refused unless it was deleted. Meanwhile it must not take more memory than others.
         let shortened =
-            change.key.get(..=KEY_BYTES_MAX).map(|start| [start, &Sha256::digest(&change.key)].concat());
+            change.key.get(..=KEY_BYTES_MAX).map(|start| [start, &Sha256::of(&change.key)].concat());
         Ok(sorter.add(shortened.as_deref().unwrap_or(&change.key), if is_delete { &[] } else { &stored })?)
     })?;
     Ok(sorter.finish()?)

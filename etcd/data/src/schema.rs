@@ -55,8 +55,12 @@ impl Position {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mark = if self.is_delete { "t" } else { "" };
-        [&self.revision.to_be_bytes()[..], b"_", &self.index.to_be_bytes(), mark.as_bytes()].concat()
+        let mut bytes = Vec::with_capacity(8 + 1 + 8 + 1);
+        bytes.extend(self.revision.to_be_bytes());
+        bytes.push(b'_');
+        bytes.extend(self.index.to_be_bytes());
+        bytes.extend(self.is_delete.then_some(b't'));
+        bytes
     }
 }
 

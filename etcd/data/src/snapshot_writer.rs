@@ -1,37 +1,32 @@
 //! Converts a backup into a snapshot of an etcd that has compacted its history at the backup's revision.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufWriter, Write};
-use std::mem::take;
+use std::io::{self, Write};
 use std::path::Path;
 
 use prost::Message;
-use sha2::{Digest, Sha256};
-use vaultdb_kv::backup::{BackupDecoder, BackupHeader, Piece, Record};
-use vaultdb_kv::{LeaseId, Revision, Ttl, Versioned};
+use vaultdb_kv::backup::{decode_records, BackupHeader, Piece, Record};
+use vaultdb_kv::{LeaseId, OmittedBlob, Page, Revision, Ttl, Versioned};
 
 use crate::auth::Auth;
 use crate::bbolt::{write_file, Builder};
+use crate::changes::{Changes, ReadBlobs};
 use crate::error::{refused, EtcdDataError, Result};
+use crate::hashed_output::write_hashed;
 use crate::schema::{
-    KeyValue, Position, StoredLease, COMPACTIONS, CONSISTENT_INDEX, KEYS, LEASES, META, OF_THE_CLUSTER, TERM,
-    VOTERS,
+    Position, StoredLease, COMPACTIONS, CONSISTENT_INDEX, LEASES, META, OF_THE_CLUSTER, TERM, VOTERS,
 };
-use crate::sort::{Sorted, Sorter};
 
-const BUFFER_BYTES: usize = 64 << 10;
+/// What a key takes more in the snapshot than in the temporary file.
+const ELEMENT_EXTRA_BYTES: u64 = 17;
 
 pub struct SnapshotWriter {
-    decoder: BackupDecoder,
-    /// Less than the decoder wants.
-    pending: Vec<u8>,
     header: Option<BackupHeader>,
     auth: Auth,
     tokens: usize,
     /// By the bits of the id, which is etcd's order.
     leases: BTreeMap<u64, Ttl>,
-    /// By revision.
-    changes: Sorter,
+    changes: Changes,
     keys: u64,
     newest_change: Revision,
 }
@@ -52,43 +47,23 @@ impl SnapshotWriter {
     /// # Errors
     /// If that file cannot be created.
     pub fn new(scratch_dir: &Path, scratch_bytes_max: u64, auth: Auth) -> Result<Self> {
-        let changes = Sorter::new(scratch_dir, scratch_bytes_max)?;
-        let (decoder, pending, leases) = Default::default();
+        let changes = Changes::new(scratch_dir, scratch_bytes_max)?;
         Ok(Self {
-            decoder,
-            pending,
             header: None,
             auth,
             tokens: 0,
-            leases,
+            leases: BTreeMap::new(),
             changes,
             keys: 0,
             newest_change: 1,
         })
     }
 
-    /// Takes the next bytes of the backup.
+    /// Takes the next piece of the backup.
     ///
     /// # Errors
     /// Also if its credentials are sealed.
-    pub fn add(&mut self, mut backup: &[u8]) -> Result<()> {
-        while !backup.is_empty() {
-            let wanted = self.decoder.wants();
-            if wanted == 0 {
-                return Err(unreadable(self.decoder.cut_off(0)));
-            }
-            let part;
-            (part, backup) = backup.split_at(backup.len().min(wanted - self.pending.len()));
-            self.pending.extend_from_slice(part);
-            if self.pending.len() == wanted {
-                let piece = self.decoder.take(&take(&mut self.pending)).map_err(unreadable)?;
-                piece.map_or(Ok(()), |piece| self.add_piece(piece))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn add_piece(&mut self, piece: Piece) -> Result<()> {
+    pub fn add(&mut self, piece: Piece) -> Result<()> {
         match piece {
             Piece::Header(header) => self.header = Some(header),
             Piece::Credentials(saved) => {
@@ -100,47 +75,70 @@ impl SnapshotWriter {
             Piece::Leases(leases) => {
                 self.leases.extend(leases.iter().map(|lease| (bits(lease.terms.id), lease.terms.ttl)));
             }
-            Piece::Block(records) => records.into_iter().try_for_each(|record| self.add_record(record))?,
-            Piece::End(summary) => self.keys = summary.keys,
+            Piece::Block(records) => {
+                records.into_iter().try_for_each(|record| self.add_record(record, None))?
+            }
+            Piece::End(_) => {}
         }
         Ok(())
     }
 
-    fn add_record(&mut self, (key, stored): Record) -> io::Result<()> {
-        let Versioned { value, revision, created, version, lease } = stored;
+    /// Takes the next page of a listing of a node, which may have left out large values.
+    ///
+    /// # Errors
+    /// If the temporary file fails.
+    pub fn add_page(&mut self, page: Page) -> Result<()> {
+        let mut blobs = page.blobs.into_iter().peekable();
+        for (item, record) in decode_records(page.body.into()).map_err(unreadable)?.into_iter().enumerate() {
+            self.add_record(record, blobs.next_if(|blob| blob.item == item))?;
+        }
+        Ok(())
+    }
+
+    fn add_record(&mut self, record: Record, blob: Option<OmittedBlob>) -> io::Result<()> {
+        let Versioned { revision, lease, .. } = record.1;
         if let Some(id) = lease {
             // A lease that is missing was ending when the backup was made. Without it, etcd would keep the key for ever.
             self.leases.entry(bits(id)).or_insert(Ttl::MIN);
         }
         self.newest_change = self.newest_change.max(revision);
-        let lease = lease.map_or(0, LeaseId::get);
-        let change = KeyValue { key: key.into(), created, revision, version, value, lease };
-        self.changes.add(&revision.to_be_bytes(), &change.encode_to_vec())
+        self.keys += 1;
+        self.changes.add(record, blob)
     }
 
-    /// Writes the snapshot and then its SHA-256.
+    /// Returns roughly how large the snapshot will be.
+    pub fn estimated_bytes(&self) -> u64 {
+        self.changes.bytes() + self.keys * ELEMENT_EXTRA_BYTES
+    }
+
+    /// Writes the snapshot and then its SHA-256. The caller must have added the whole backup.
     ///
     /// # Errors
-    /// Also if the backup is incomplete. Nothing was written then.
-    pub fn finish(self, out: impl Write) -> Result<Written> {
-        let Self { decoder, pending, header, auth, tokens, leases, mut changes, keys, newest_change } = self;
-        let header = header.filter(|_| decoder.wants() == 0);
-        let header = header.ok_or_else(|| unreadable(decoder.cut_off(pending.len())))?;
+    /// If the temporary file or `out` fails.
+    pub fn finish(self, out: impl Write + Send) -> Result<Written> {
+        // Only pages leave values out.
+        self.finish_with(out, &|_| Ok(Vec::new()))
+    }
+
+    /// Like [`SnapshotWriter::finish`], after pages were added.
+    ///
+    /// # Errors
+    /// Also those of `read_blobs`.
+    pub fn finish_with(self, out: impl Write + Send, read_blobs: ReadBlobs<'_>) -> Result<Written> {
+        let Self { header, auth, tokens, leases, mut changes, keys, newest_change } = self;
+        let header = header.expect("a backup begins with its header");
         if newest_change < header.revision {
             // etcdutl takes the last change for the revision, in `snapshot status` and for `--bump-revision`.
-            changes.add(&header.revision.to_be_bytes(), &[])?;
+            changes.mark(header.revision)?;
         }
-        let changes = changes.finish()?;
-        let mut hashing = BufWriter::with_capacity(BUFFER_BYTES, Hashing { out, hash: Sha256::new() });
-        write_file(&mut hashing, |file| {
-            write_changes(file, &changes)?;
+        let changes = changes.sort()?;
+        let fill = |file: &mut Builder<'_>| {
+            changes.write(file, read_blobs)?;
             write_leases(file, &leases)?;
             write_meta(file, &header)?;
             auth.write(file)
-        })?;
-        let Hashing { mut out, hash } = hashing.into_inner().map_err(io::IntoInnerError::into_error)?;
-        out.write_all(&hash.finalize())?;
-        out.flush()?;
+        };
+        write_hashed(out, |out| write_file(out, fill))?;
         Ok(Written { header, keys, auth, omitted_tokens: tokens })
     }
 }
@@ -151,19 +149,6 @@ fn unreadable(damage: impl std::fmt::Display) -> EtcdDataError {
 
 fn bits(id: LeaseId) -> u64 {
     id.get().cast_unsigned()
-}
-
-/// An empty change becomes the delete of the empty key, which no client can name.
-fn write_changes(file: &mut Builder<'_>, changes: &Sorted) -> io::Result<()> {
-    let mut last = None;
-    let entries = changes.entries()?.map(|entry| {
-        let (revision, change) = entry?;
-        let revision = u64::from_be_bytes(revision.try_into().expect("it was added as such"));
-        let index = last.filter(|(known, _)| *known == revision).map_or(0, |(_, index)| index + 1);
-        last = Some((revision, index));
-        Ok((Position { revision, index, is_delete: change.is_empty() }.encode(), change))
-    });
-    file.bucket(KEYS, entries)
 }
 
 fn write_leases(file: &mut Builder<'_>, leases: &BTreeMap<u64, Ttl>) -> io::Result<()> {
@@ -183,19 +168,4 @@ fn write_meta(file: &mut Builder<'_>, header: &BackupHeader) -> io::Result<()> {
     meta.insert(VOTERS, br#"{"voters":[1]}"#.into());
     file.bucket(META, meta.into_iter().map(|(name, value)| Ok((name.into(), value))))?;
     OF_THE_CLUSTER.into_iter().try_for_each(|name| file.bucket(name, []))
-}
-
-struct Hashing<W> {
-    out: W,
-    hash: Sha256,
-}
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.out.write(bytes).inspect(|count| self.hash.update(&bytes[..*count]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
-    }
 }

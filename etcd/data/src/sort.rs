@@ -1,11 +1,13 @@
 //! An external merge sort. etcd orders its records by revision, a backup by key, and neither fits into memory.
 //!
-//! Invariant: the memory holds one run, or a key and a buffer for each run, and only the current value.
+//! A run in the file has all its keys, each with the length of its value, and then all its values. So the keys can be merged alone.
+//!
+//! Invariant: the memory holds one run, or a key and two buffers for each run, and only the current value.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::binary_heap::{BinaryHeap, PeekMut};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::iter::from_fn;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -15,11 +17,14 @@ use bytes::{Buf, BufMut};
 
 use crate::section::{read_bytes, Section};
 
-/// With the next limit, 2 GB take 8 MiB in each of the two phases.
+/// With the next two limits, 2 GB take 8 to 10 MiB in each of the two phases.
 const RUN_BYTES_MAX: usize = 8 << 20;
-const BUFFER_BYTES: usize = 32 << 10;
+const KEY_BUFFER_BYTES: usize = 8 << 10;
+const VALUE_BUFFER_BYTES: usize = 32 << 10;
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 /// The lengths of key and value.
 const HEAD_BYTES: usize = 4 + 4;
+const PREFIX_BYTES: usize = 8;
 
 /// A key and a value.
 pub type Entry = (Vec<u8>, Vec<u8>);
@@ -28,16 +33,30 @@ pub struct Sorter {
     dir: PathBuf,
     file_bytes_max: u64,
     run_bytes_max: usize,
+    /// The head, key and value of each entry, in the order of their arrival.
     run: Vec<u8>,
-    /// Where each entry of the run begins.
-    starts: Vec<u32>,
+    starts: Vec<Start>,
     sorted: Sorted,
+}
+
+/// Stands for an entry of the run while that is sorted.
+struct Start {
+    /// See [`prefix`].
+    prefix: u64,
+    key_bytes: u32,
+    offset: u32,
 }
 
 pub struct Sorted {
     /// It has no name, so it disappears with the process.
     file: Arc<File>,
-    runs: Vec<Range<u64>>,
+    runs: Vec<Run>,
+}
+
+/// The two sections of a run in the file.
+struct Run {
+    keys: Range<u64>,
+    values: Range<u64>,
 }
 
 impl Sorter {
@@ -52,12 +71,25 @@ impl Sorter {
         if self.run.len() + HEAD_BYTES + key.len() + value.len() > self.run_bytes_max {
             self.write_run().map_err(|error| failed_in(&self.dir, &error))?;
         }
-        self.starts.push(self.run.len() as u32);
+        self.starts.push(Start {
+            prefix: prefix(key),
+            key_bytes: key.len() as u32,
+            offset: self.run.len() as u32,
+        });
         self.run.put_u32(key.len() as u32);
         self.run.put_u32(value.len() as u32);
         self.run.put_slice(key);
         self.run.put_slice(value);
         Ok(())
+    }
+
+    /// Returns the size of all entries so far.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.file_bytes() + self.run.len() as u64
+    }
+
+    fn file_bytes(&self) -> u64 {
+        self.sorted.runs.last().map_or(0, |last| last.values.end)
     }
 
     pub fn finish(mut self) -> io::Result<Sorted> {
@@ -66,22 +98,33 @@ impl Sorter {
     }
 
     fn write_run(&mut self) -> io::Result<()> {
-        let begin = self.sorted.runs.last().map_or(0, |last| last.end);
-        let end = begin + self.run.len() as u64;
+        let begin = self.file_bytes();
+        let end = self.bytes();
         if end > self.file_bytes_max {
             let reason = format!("the disk can spare only {} bytes", self.file_bytes_max);
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
-        let key_and_entry = |start: &u32| {
-            let rest = &self.run[*start as usize..];
-            let (key_bytes, value_bytes) = lengths(rest);
-            (&rest[HEAD_BYTES..][..key_bytes], &rest[..HEAD_BYTES + key_bytes + value_bytes])
+        let entry = |start: &Start| split_entry(&self.run[start.offset as usize..]);
+        let key = |start: &Start| &entry(start).0[HEAD_BYTES..];
+        let compare_rest = |a: &Start, b: &Start| match a.key_bytes.min(b.key_bytes) as usize {
+            // The shorter key is the beginning of the other one.
+            ..=PREFIX_BYTES => a.key_bytes.cmp(&b.key_bytes),
+            _ => key(a).cmp(key(b)),
         };
-        self.starts.sort_by_key(|start| key_and_entry(start).0);
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, &*self.sorted.file);
-        self.starts.drain(..).try_for_each(|start| out.write_all(key_and_entry(&start).1))?;
+        self.starts.sort_by(|a, b| a.prefix.cmp(&b.prefix).then_with(|| compare_rest(a, b)));
+        let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, &*self.sorted.file);
+        let mut middle = begin;
+        for start in &self.starts {
+            let (head_and_key, _) = entry(start);
+            out.write_all(head_and_key)?;
+            middle += head_and_key.len() as u64;
+        }
+        for start in self.starts.drain(..) {
+            let (_, value) = entry(&start);
+            out.write_all(value)?;
+        }
         self.run.clear();
-        self.sorted.runs.push(begin..end);
+        self.sorted.runs.push(Run { keys: begin..middle, values: middle..end });
         out.flush()
     }
 }
@@ -89,32 +132,70 @@ impl Sorter {
 impl Sorted {
     /// Entries with equal keys keep the order in which they were added.
     pub fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
-        let runs = self.runs.iter().map(|run| Section::open(&self.file, run.clone(), BUFFER_BYTES));
-        let mut merge = Merge { runs: runs.collect(), heads: BinaryHeap::new() };
-        (0..self.runs.len()).try_for_each(|run| merge.read_head(run))?;
+        let open = |run: &Run| Section::open(&self.file, run.values.clone(), VALUE_BUFFER_BYTES);
+        let mut values = Vec::from_iter(self.runs.iter().map(open));
+        Ok(self.merge()?.map(move |head| {
+            let Head { key, run, value_bytes, .. } = head?;
+            Ok((key, read_bytes(&mut values[run], value_bytes)?))
+        }))
+    }
+
+    /// Like [`Sorted::entries`], but returns only the length of each value.
+    pub(crate) fn lengths(&self) -> io::Result<impl Iterator<Item = io::Result<(Vec<u8>, usize)>>> {
+        Ok(self.merge()?.map(|head| head.map(|head| (head.key, head.value_bytes))))
+    }
+
+    fn merge(&self) -> io::Result<impl Iterator<Item = io::Result<Head>>> {
+        let open = |run: &Run| Section::open(&self.file, run.keys.clone(), KEY_BUFFER_BYTES);
+        let mut keys = Vec::from_iter(self.runs.iter().map(open));
+        let mut heads = BinaryHeap::new();
+        for (run, source) in keys.iter_mut().enumerate() {
+            heads.extend(read_head(source, run)?.map(Reverse));
+        }
         Ok(from_fn(move || {
-            let Reverse((key, run, value_bytes)) = merge.heads.pop()?;
-            let value = read_bytes(&mut merge.runs[run], value_bytes);
-            Some(value.and_then(|value| merge.read_head(run).map(|()| (key, value))))
+            let mut first = heads.peek_mut()?;
+            let run = first.0.run;
+            Some(read_head(&mut keys[run], run).map(|next| match next {
+                Some(next) => std::mem::replace(&mut first.0, next),
+                None => PeekMut::pop(first).0,
+            }))
         }))
     }
 }
 
-struct Merge {
-    runs: Vec<BufReader<Section>>,
-    /// The next key of each run, the number of the run, and the length of the value that it is about to read.
-    heads: BinaryHeap<Reverse<(Vec<u8>, usize, usize)>>,
+/// The next key of a run. The order of the fields is that of the merge.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Head {
+    prefix: u64,
+    key: Vec<u8>,
+    run: usize,
+    value_bytes: usize,
 }
 
-impl Merge {
-    fn read_head(&mut self, run: usize) -> io::Result<()> {
-        let source = &mut self.runs[run];
-        if !source.fill_buf()?.is_empty() {
-            let (key_bytes, value_bytes) = lengths(&read_bytes(source, HEAD_BYTES)?);
-            self.heads.push(Reverse((read_bytes(source, key_bytes)?, run, value_bytes)));
-        }
-        Ok(())
+fn read_head(source: &mut BufReader<Section>, run: usize) -> io::Result<Option<Head>> {
+    if source.fill_buf()?.is_empty() {
+        return Ok(None);
     }
+    let mut head = [0; HEAD_BYTES];
+    source.read_exact(&mut head)?;
+    let (key_bytes, value_bytes) = lengths(&head);
+    let key = read_bytes(source, key_bytes)?;
+    Ok(Some(Head { prefix: prefix(&key), key, run, value_bytes }))
+}
+
+/// Returns the first bytes of a key as a number. If two such numbers differ, they order the keys without a look at their memory.
+fn prefix(key: &[u8]) -> u64 {
+    let mut bytes = [0; PREFIX_BYTES];
+    let length = key.len().min(bytes.len());
+    bytes[..length].copy_from_slice(&key[..length]);
+    u64::from_be_bytes(bytes)
+}
+
+/// Splits the first entry of `entries` into its head with its key, and its value.
+fn split_entry(entries: &[u8]) -> (&[u8], &[u8]) {
+    let (key_bytes, value_bytes) = lengths(entries);
+    let (head_and_key, rest) = entries.split_at(HEAD_BYTES + key_bytes);
+    (head_and_key, &rest[..value_bytes])
 }
 
 fn lengths(mut head: &[u8]) -> (usize, usize) {
@@ -133,14 +214,18 @@ mod tests {
     fn sort(entries: &[Entry], file_bytes_max: u64) -> io::Result<Vec<Entry>> {
         let mut sorter = Sorter { run_bytes_max: 200, ..Sorter::new(&std::env::temp_dir(), file_bytes_max)? };
         entries.iter().try_for_each(|(key, value)| sorter.add(key, value))?;
-        sorter.finish()?.entries()?.collect()
+        let sorted = sorter.finish()?;
+        let entries = sorted.entries()?.collect::<io::Result<Vec<_>>>()?;
+        let lengths = sorted.lengths()?.collect::<io::Result<Vec<_>>>()?;
+        assert_eq!(lengths, Vec::from_iter(entries.iter().map(|(key, value)| (key.clone(), value.len()))));
+        Ok(entries)
     }
 
     #[test]
     fn many_runs_are_merged_in_a_stable_order_within_the_disk_limit() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut draw = |bytes_max| vec![random.u8(..9); random.usize(..bytes_max)];
-        let mut entries = Vec::from_iter((0..1_000).map(|_| (draw(3), draw(250))));
+        let mut entries = Vec::from_iter((0..1_000).map(|_| (draw(12), draw(250))));
         assert_eq!(sort(&entries, 10_000).expect_err("too large").kind(), io::ErrorKind::StorageFull);
         let sorted = sort(&entries, u64::MAX).expect("sorted");
         entries.sort_by(|a, b| a.0.cmp(&b.0));

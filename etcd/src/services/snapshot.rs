@@ -10,9 +10,9 @@ use tokio::sync::mpsc::{channel, Sender};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 use tonic::Code;
-use vaultdb_actors::{users, Backup, Padding};
+use vaultdb_actors::{users, Backup, BackupPart, Padding};
 use vaultdb_etcd_data::{Auth, SnapshotWriter};
-use vaultdb_kv::backup::BackupFormat;
+use vaultdb_kv::backup::{BackupFormat, Piece};
 use vaultdb_kv::{Consistency, Need, ReadError};
 
 use super::maintenance::CLUSTER_VERSION;
@@ -23,16 +23,16 @@ use crate::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use crate::stream;
 
 /// Far below the 4 MiB that gRPC clients accept by default.
-const MESSAGE_BYTES: usize = 64 * 1024;
+const MESSAGE_BYTES: usize = 256 * 1024;
 /// Messages that wait for the client.
-const MESSAGES_MAX: usize = 16;
+const MESSAGES_MAX: usize = 4;
 /// Longer than an election.
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBody, Error> {
     let blocks = match call.worker.shared.options.snapshots_in_etcd_format {
         true => in_etcd_format(call).await?.boxed_local(),
-        false => backup(call, Padding::Etcd).await?.boxed_local(),
+        false => in_own_format(call).await?.boxed_local(),
     };
     let blobs = blocks.map_ok(|block| {
         iter(Vec::from_iter(block.chunks(MESSAGE_BYTES).map(|blob| Ok(block.slice_ref(blob)))))
@@ -44,12 +44,19 @@ pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBo
     stream::answer(call, blobs.try_flatten().map_ok(message))
 }
 
-async fn backup(call: &Call, padding: Padding) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
+async fn in_own_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
     let (node, timeout) = (&call.worker.node, call.worker.shared.options.request_timeout);
-    let backup = Backup::begin(node, consistency(call).await.into(), call.deadline).await?;
-    // Its clients cannot ask for a format, so they keep the one with which this port began.
-    let blocks = backup.stream(node, BackupFormat::V2, timeout, padding)?;
-    Ok(blocks.map_err(|error| Error::new(Code::Unavailable, error)))
+    // The clients of this port cannot ask for a format, so they keep the one with which it began.
+    let blocks = begin(call).await?.stream(node, BackupFormat::V2, timeout, Padding::Etcd)?;
+    Ok(blocks.map_err(not_read))
+}
+
+async fn begin(call: &Call) -> Result<Backup, Error> {
+    Ok(Backup::begin(&call.worker.node, consistency(call).await.into(), call.deadline).await?)
+}
+
+fn not_read(error: io::Error) -> Error {
+    Error::new(Code::Unavailable, error)
 }
 
 /// In etcd mode, a node without a quorum gives what it has, as etcd does.
@@ -68,20 +75,22 @@ async fn consistency(call: &Call) -> Consistency {
     }
 }
 
-/// The first message follows once the whole backup is sorted.
+/// The first message follows once the keys are sorted by their revisions. Large values are read only then, in the order of the disk.
 async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
     let (node, shared) = (&call.worker.node, &call.worker.shared);
     let turn = timeout_at(call.deadline.into(), shared.snapshot_turn.clone().lock_owned()).await;
     let turn = turn.map_err(|_| Error::TOO_MANY_REQUESTS)?;
-    let backup = backup(call, Padding::None).await?;
+    let backup = begin(call).await?;
+    let header = backup.header.clone();
     let auth = Auth::new(users::known(node), call.worker.is_auth_enabled());
     if !auth.users.users().is_empty() {
         // The file has the hashes of their passwords.
         call.caller.check(&Need::Admin)?;
     }
+    let (read, large_values) = backup.without_blobs(node, shared.options.request_timeout)?;
     let room = node.status().await.disk.map_or(u64::MAX, |disk| disk.scratch_bytes);
     let scratch_dir = shared.options.scratch_dir.clone();
-    let (blocks_in, mut blocks) = channel::<Result<Bytes, Error>>(1);
+    let (parts_in, mut parts) = channel::<io::Result<BackupPart>>(1);
     let (blobs_in, mut blobs) = channel(MESSAGES_MAX);
     // It ends soon after the client has gone, because that closes both channels.
     spawn_blocking(move || {
@@ -89,10 +98,22 @@ async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, 
         let convert = || {
             let failed = |error| Error::new(Code::FailedPrecondition, error);
             let mut writer = SnapshotWriter::new(&scratch_dir, room, auth).map_err(failed)?;
-            while let Some(block) = blocks.blocking_recv() {
-                writer.add(&block?).map_err(failed)?;
+            writer.add(Piece::Header(header)).map_err(failed)?;
+            loop {
+                let part = parts.blocking_recv().unwrap_or(Err(io::ErrorKind::UnexpectedEof.into()));
+                let part = part.map_err(not_read)?;
+                let is_last = part.is_last();
+                let added = match part {
+                    BackupPart::Leases(leases) => writer.add(Piece::Leases(leases)),
+                    BackupPart::Keys(page) => writer.add_page(page),
+                };
+                added.map_err(failed)?;
+                if is_last {
+                    return writer
+                        .finish_with(Messages(&blobs_in), &|ids| large_values.read(ids))
+                        .map_err(failed);
+                }
             }
-            writer.finish(Blobs(&blobs_in)).map_err(failed)
         };
         if let Err(error) = convert() {
             // The client may have gone.
@@ -100,9 +121,9 @@ async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, 
         }
     });
     let feeding = async move {
-        let mut backup = pin!(backup);
-        while let Some(block) = backup.next().await {
-            if blocks_in.send(block).await.is_err() {
+        let mut read = pin!(read);
+        while let Some(part) = read.next().await {
+            if parts_in.send(part).await.is_err() {
                 break;
             }
         }
@@ -111,9 +132,9 @@ async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, 
     Ok(once(feeding).flatten())
 }
 
-struct Blobs<'s>(&'s Sender<Result<Bytes, Error>>);
+struct Messages<'s>(&'s Sender<Result<Bytes, Error>>);
 
-impl Write for Blobs<'_> {
+impl Write for Messages<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let blob = &bytes[..bytes.len().min(MESSAGE_BYTES)];
         let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(blob)));

@@ -5,7 +5,6 @@
 use std::mem::take;
 
 use bytes::{Buf, Bytes};
-use sha2::{Digest, Sha256};
 
 use super::credentials::SavedCredentials;
 use super::encode::etcd_padding;
@@ -19,6 +18,7 @@ use super::header::BackupHeader;
 use crate::key::{Key, Revision, Versioned};
 use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
 use crate::member::check_node_name;
+use crate::sha256::Sha256;
 use crate::text::hex;
 
 pub type Record = (Key, Versioned);
@@ -96,7 +96,7 @@ impl Default for BackupDecoder {
             state: State::Magic,
             format: BackupFormat::NEWEST,
             offset: 0,
-            hash: Sha256::new(),
+            hash: Sha256::default(),
             revision: 0,
             keys: 0,
             last_key: None,
@@ -157,6 +157,11 @@ impl BackupDecoder {
     /// The only bytes that may follow the end: see [`BackupEncoder::padding`](super::BackupEncoder::padding).
     pub fn padding(&self) -> Vec<u8> {
         etcd_padding(self.offset, self.hash.clone())
+    }
+
+    /// Returns the hash of the magic and of all complete frames, so that a caller need not compute it a second time.
+    pub fn hash(&self) -> Sha256 {
+        self.hash.clone()
     }
 
     fn frame_head(&self, bytes: &[u8], begin: u64) -> Result<State, BackupDamage> {
@@ -224,38 +229,20 @@ impl BackupDecoder {
         }))
     }
 
-    fn records(&mut self, mut block: Bytes) -> Result<Vec<Record>, String> {
-        let mut records = Vec::new();
-        while !block.is_empty() {
-            if block.len() < RECORD_HEAD_BYTES {
-                return Err("the block ends within a record".into());
-            }
-            let (flagged, value_bytes) = (block.get_u16(), block.get_u32() as usize);
-            let [has_version, has_lease] = [HAS_VERSION, HAS_LEASE].map(|flag| flagged & flag != 0);
-            let (key_bytes, revision) = (usize::from(flagged & !(HAS_VERSION | HAS_LEASE)), block.get_u64());
-            let optional_bytes =
-                usize::from(has_version) * VERSION_BYTES + usize::from(has_lease) * LEASE_ID_BYTES;
-            if block.len() < optional_bytes + key_bytes + value_bytes {
-                return Err("the block ends within a record".into());
-            }
-            let (created, version) =
-                if has_version { (block.get_u64(), block.get_u64()) } else { (revision, 1) };
-            let lease = has_lease.then(|| block.get_i64()).and_then(LeaseId::new);
-            let key = Key::new(block.split_to(key_bytes)).map_err(|error| error.to_string())?;
-            let value = block.split_to(value_bytes);
-            if self.last_key.as_ref().is_some_and(|last| *last >= key) {
+    fn records(&mut self, block: Bytes) -> Result<Vec<Record>, String> {
+        let records = decode_records(block)?;
+        let mut previous = self.last_key.as_ref();
+        for (key, Versioned { revision, .. }) in &records {
+            if previous.is_some_and(|previous| previous >= key) {
                 return Err(format!("{key:?} does not follow the key before it"));
             }
-            if revision > self.revision {
+            if *revision > self.revision {
                 return Err(format!("{key:?} has revision {revision}, above that of the backup"));
             }
-            if has_version && (created >= revision || version < 2) {
-                return Err(format!("{key:?} cannot have version {version} and create revision {created}"));
-            }
-            self.keys += 1;
-            self.last_key = Some(key.clone());
-            records.push((key, Versioned { value, revision, created, version, lease }));
+            previous = Some(key);
         }
+        self.last_key = previous.cloned();
+        self.keys += records.len() as u64;
         Ok(records)
     }
 
@@ -267,13 +254,50 @@ impl BackupDecoder {
                 "there are {found} keys in {begin} bytes, but the trailer says {keys} in {bytes}"
             ));
         }
-        let hash = self.hash.clone().finalize();
-        if payload != hash.as_slice() {
+        let hash = self.hash.digest();
+        if payload != hash {
             return Err(format!("the SHA-256 of the backup is {}, not {}", hex(&hash), hex(payload)));
         }
         let credentials = self.credentials.clone();
         Ok(Piece::End(BackupSummary { keys, bytes: self.offset, sha256: hex(payload), credentials }))
     }
+}
+
+/// Reverses [`encode_record`](super::encode_record). The keys and values share the memory of the block.
+///
+/// # Errors
+/// What is wrong with the first malformed record.
+pub fn decode_records(mut block: Bytes) -> Result<Vec<Record>, String> {
+    let mut records = Vec::new();
+    while !block.is_empty() {
+        records.push(next_record(&mut block)?);
+    }
+    Ok(records)
+}
+
+fn next_record(block: &mut Bytes) -> Result<Record, String> {
+    const TRUNCATED: &str = "the block ends within a record";
+    if block.len() < RECORD_HEAD_BYTES {
+        return Err(TRUNCATED.into());
+    }
+    let flags_and_key_bytes = block.get_u16();
+    let value_bytes = block.get_u32() as usize;
+    let revision = block.get_u64();
+    let has_version = flags_and_key_bytes & HAS_VERSION != 0;
+    let has_lease = flags_and_key_bytes & HAS_LEASE != 0;
+    let key_bytes = usize::from(flags_and_key_bytes & !(HAS_VERSION | HAS_LEASE));
+    let optional_bytes = usize::from(has_version) * VERSION_BYTES + usize::from(has_lease) * LEASE_ID_BYTES;
+    if block.len() < optional_bytes + key_bytes + value_bytes {
+        return Err(TRUNCATED.into());
+    }
+    let (created, version) = if has_version { (block.get_u64(), block.get_u64()) } else { (revision, 1) };
+    let lease = if has_lease { LeaseId::new(block.get_i64()) } else { None };
+    let key = Key::new(block.split_to(key_bytes)).map_err(|error| error.to_string())?;
+    let value = block.split_to(value_bytes);
+    if has_version && (created >= revision || version < 2) {
+        return Err(format!("{key:?} cannot have version {version} and create revision {created}"));
+    }
+    Ok((key, Versioned { value, revision, created, version, lease }))
 }
 
 fn leases(mut payload: &[u8]) -> Option<Vec<Lease>> {

@@ -1,17 +1,17 @@
 //! Encodes the pages of a listing as a backup.
 
 use bytes::Buf;
-use sha2::{Digest, Sha256};
 
 use super::credentials::CredentialFrame;
 use super::format::{
-    BackupFormat, BLOCK, HAS_LEASE, HAS_VERSION, HEADER, LEASES, LEASE_ID_BYTES, RECORD_HEAD_BYTES, TRAILER,
-    TRAILER_BYTES, VERSION_BYTES,
+    BackupFormat, BLOCK, CHECKSUM_BYTES, FRAME_HEAD_BYTES, HAS_LEASE, HAS_VERSION, HEADER, LEASES,
+    LEASE_ID_BYTES, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
 };
 use super::header::BackupHeader;
 use crate::lease::{Lease, LeaseTerms};
 use crate::limits::KEY_BYTES_MAX;
 use crate::listing::ListItem;
+use crate::sha256::Sha256;
 use crate::version;
 
 /// Appends an item to a block. The [`EncodeItem`](crate::EncodeItem) of listings for backups.
@@ -63,7 +63,7 @@ impl BackupEncoder {
         };
         let mut out = format.magic();
         push_frame(HEADER, &text, &mut out);
-        let mut encoder = Self { format, has_leases, hash: Sha256::new(), keys: 0, bytes: 0 };
+        let mut encoder = Self { format, has_leases, hash: Sha256::default(), keys: 0, bytes: 0 };
         encoder.count(&out);
         (encoder, out)
     }
@@ -115,7 +115,7 @@ impl BackupEncoder {
         let mut trailer = Vec::with_capacity(TRAILER_BYTES);
         trailer.extend_from_slice(&self.keys.to_be_bytes());
         trailer.extend_from_slice(&self.bytes.to_be_bytes());
-        trailer.extend_from_slice(&self.hash.clone().finalize());
+        trailer.extend_from_slice(&self.hash.digest());
         let mut out = Vec::new();
         push_frame(TRAILER, &trailer, &mut out);
         self.count(&out);
@@ -158,6 +158,7 @@ fn without_flags(mut records: &[u8], has_leases: bool) -> (usize, Vec<u8>) {
 fn push_frame(kind: u8, payload: &[u8], out: &mut Vec<u8>) {
     let begin = out.len();
     let bytes = u32::try_from(payload.len()).expect("a page of a listing is far below 4 GiB");
+    out.reserve_exact(FRAME_HEAD_BYTES + payload.len() + CHECKSUM_BYTES);
     out.push(kind);
     out.extend_from_slice(&bytes.to_be_bytes());
     out.extend_from_slice(payload);
@@ -167,7 +168,8 @@ fn push_frame(kind: u8, payload: &[u8], out: &mut Vec<u8>) {
 
 /// `etcdctl snapshot save` only accepts whole sectors followed by their SHA-256. Returns what must follow a backup for that,
 /// given its size and its hash so far.
-pub(super) fn etcd_padding(bytes: u64, hash: Sha256) -> Vec<u8> {
+pub(super) fn etcd_padding(bytes: u64, mut hash: Sha256) -> Vec<u8> {
     let zeros = vec![0; (bytes.next_multiple_of(SECTOR_BYTES) - bytes) as usize];
-    [&zeros[..], &hash.chain_update(&zeros).finalize()].concat()
+    hash.update(&zeros);
+    [&zeros[..], &hash.digest()].concat()
 }

@@ -1,5 +1,7 @@
 //! Constants of the backup format.
 
+use crate::sha256::SHA256_BYTES;
+
 /// Every backup begins with this name and a version, and from format 1 on with the CRC-32C of both.
 pub(super) const NAME: &[u8] = b"VaultDB backup\n";
 pub(super) const MAGIC_BYTES: usize = NAME.len() + 1 + CHECKSUM_BYTES;
@@ -64,8 +66,8 @@ pub(super) const HEADER_BYTES_MAX: usize = 64 * 1024;
 pub(super) const BLOCK_BYTES_MAX: usize = 17 << 20;
 /// Of all frames with credentials. The most tokens, users and roles that a cluster can have take 400 MB.
 pub(super) const CREDENTIAL_BYTES_MAX: u64 = 512 << 20;
-/// Lengths of key and value, and revision.
-pub(super) const RECORD_HEAD_BYTES: usize = 2 + 4 + 8;
+/// The size of a record's lengths and revision. A record has at least this much besides its key and value.
+pub const RECORD_HEAD_BYTES: usize = 2 + 4 + 8;
 /// Set in the length of the key if the create revision and the version follow the head. Otherwise the key has its first version.
 pub(super) const HAS_VERSION: u16 = 1 << 15;
 pub(super) const VERSION_BYTES: usize = 8 + 8;
@@ -74,7 +76,6 @@ pub(super) const HAS_LEASE: u16 = 1 << 14;
 pub(super) const LEASE_ID_BYTES: usize = 8;
 /// Id, TTL, time of the grant, and length of the owner.
 pub(super) const LEASE_HEAD_BYTES: usize = LEASE_ID_BYTES + 8 + 8 + 1;
-pub(super) const SHA256_BYTES: usize = 32;
 /// Number of keys, bytes before the trailer, SHA-256 of these bytes.
 pub(super) const TRAILER_BYTES: usize = 8 + 8 + SHA256_BYTES;
 

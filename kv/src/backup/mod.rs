@@ -10,9 +10,9 @@ mod lineage;
 mod restore_step;
 
 pub use credentials::{credential_frames, CredentialFrame, Protection, SavedCredentials};
-pub use decode::{BackupDamage, BackupDecoder, DecodeError, Piece, Record};
+pub use decode::{decode_records, BackupDamage, BackupDecoder, DecodeError, Piece, Record};
 pub use encode::{encode_record, BackupEncoder};
-pub use format::{BackupFormat, BackupSummary, FORMAT_HEADER};
+pub use format::{BackupFormat, BackupSummary, FORMAT_HEADER, RECORD_HEAD_BYTES};
 pub use header::BackupHeader;
 pub use lineage::{are_related, descendant_id};
 pub use restore_step::RestoreStep;

@@ -123,8 +123,7 @@ fn decoding_returns_what_was_encoded() {
         assert_eq!((found, keys.as_slice()), (header(), records));
         assert_eq!((summary.keys, summary.bytes), (count as u64, bytes.len() as u64));
         let before = bytes.len() - FRAME_HEAD_BYTES - TRAILER_BYTES - CHECKSUM_BYTES;
-        use sha2::{Digest, Sha256};
-        assert_eq!(summary.sha256, crate::text::hex(&Sha256::digest(&bytes[..before])));
+        assert_eq!(summary.sha256, crate::text::hex(&crate::Sha256::of(&bytes[..before])));
     }
 }
 

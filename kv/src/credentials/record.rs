@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::iter::from_fn;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::access::Token;
 use crate::decode;
+use crate::sha256::Sha256;
 use crate::tokens::{TokenOutcome, Tokens};
 use crate::users::{
     PasswordHash, Permission, Role, User, UserChange, UserOutcome, ROLE_PERMISSIONS_MAX, USER_ROLES_MAX,
@@ -112,8 +112,9 @@ pub fn decode_part(mut part: &[u8], into: &mut Tokens) -> Result<(), String> {
 
 /// The beginning of the SHA-256 of all records.
 pub fn digest(tokens: &Tokens) -> u64 {
-    let hash = encode_parts(tokens).fold(Sha256::new(), |hash, part| hash.chain_update(part)).finalize();
-    u64::from_be_bytes(*hash.first_chunk().expect("there are 32 bytes"))
+    let mut hash = Sha256::default();
+    encode_parts(tokens).for_each(|part| hash.update(part));
+    u64::from_be_bytes(*hash.digest().first_chunk().expect("there are 32 bytes"))
 }
 
 #[cfg(test)]

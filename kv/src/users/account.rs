@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::role::{cover, Permission, Rights, Role};
 use crate::key::Key;
 use crate::key_set::{KeyBounds, KeySet};
 use crate::key_union::KeyUnion;
 use crate::member::check_node_name;
+use crate::sha256::Sha256;
 
 /// The role that allows everything, even if it was never added. Also the user who has it by etcd's convention.
 pub const ROOT: &str = "root";
@@ -57,7 +57,7 @@ impl User {
 pub(crate) const HASHED_OWNER: &str = "user.";
 
 fn digest(text: &str) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
+    BASE64_URL_SAFE_NO_PAD.encode(Sha256::of(text))
 }
 
 /// A user with its roles, as they were at one revision of the users.

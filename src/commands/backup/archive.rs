@@ -50,7 +50,7 @@ pub async fn save(
         let mut has_stalled = false;
         let downloaded = nodes.download(async |piece| {
             let began = Instant::now();
-            let written = saving.write(piece).await;
+            let written = saving.write(&piece).await;
             has_stalled = written.is_ok() && (has_stalled || began.elapsed() >= STALL);
             Ok(written?)
         });

@@ -1,16 +1,24 @@
 //! Downloads a backup from the first node that answers.
 
+use std::io::{self, Read};
+use std::sync::mpsc::{sync_channel, Receiver};
+use std::thread;
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use vaultdb_archive::estimate_bytes;
 use vaultdb_client::{Client, Credentials, Download, Limits, RequestError, Usage};
+use vaultdb_kv::backup::RECORD_HEAD_BYTES;
 use vaultdb_kv::BackupFormat;
 
+use crate::commands::block_on::block_on;
 use crate::commands::progress;
 use crate::commands::target::Target;
 use crate::failure::Failure;
 
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pieces that may wait for their reader. A piece is what one read of the socket has returned, which is below 512 KiB.
+const WAITING_PIECES_MAX: usize = 32;
 
 #[derive(Debug)]
 pub struct Nodes {
@@ -22,32 +30,70 @@ pub struct Nodes {
 }
 
 impl Nodes {
+    /// Passes each piece to `write`, and shows the progress.
     pub async fn download(
         &self,
-        mut write: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
+        mut write: impl AsyncFnMut(Bytes) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let progress = progress::of_bytes("saving");
+        // Only a terminal needs the total, and only its user waits for that request.
+        let size = if progress.is_hidden() { None } else { self.size().await };
         let limits = Limits { idle_timeout: self.idle_timeout, ..Limits::default() };
         let client = Client::new(limits, self.credentials.clone());
         let mut backup = self.begin(&client).await?;
+        if let Some(Size { keys, bytes }) = size {
+            progress::set_estimated_bytes(&progress, bytes + keys * RECORD_HEAD_BYTES as u64);
+        }
         while let Some(piece) = backup.next_piece().await.map_err(Failure::other)? {
-            write(&piece).await?;
             progress.inc(piece.len() as u64);
+            write(piece).await?;
         }
         Ok(())
     }
 
-    /// About how large a backup will be. If no node tells, it may have any size.
+    /// Like [`Nodes::download`], while `read` reads the same bytes on another thread. The first failure of either ends both.
+    pub fn download_and_read<T: Send>(
+        &self,
+        mut write: impl FnMut(&[u8]) -> Result<(), Failure>,
+        read: impl FnOnce(Downloaded) -> Result<T, Failure> + Send,
+    ) -> Result<T, Failure> {
+        let (sender, pieces) = sync_channel(WAITING_PIECES_MAX);
+        thread::scope(|scope| {
+            let reader = scope.spawn(|| read(Downloaded { pieces, current: Bytes::new() }));
+            let mut has_reader_ended = false;
+            let downloaded = block_on(self.download(async |piece| {
+                has_reader_ended = sender.send(piece.clone()).is_err();
+                if has_reader_ended {
+                    return Err(Failure::other("the node has sent more than the backup"));
+                }
+                write(&piece)
+            }));
+            drop(sender);
+            let result = reader.join().expect("reading a backup does not panic");
+            match (downloaded, result) {
+                (Err(_), Err(cause)) if has_reader_ended => Err(cause),
+                // The reader can only tell that the backup is truncated, and not why.
+                (Err(cause), _) => Err(cause),
+                (Ok(()), result) => result,
+            }
+        })
+    }
+
+    /// Returns a size that a backup will hardly exceed. If no node tells, it may have any size.
     pub async fn data_bytes(&self) -> u64 {
+        self.size().await.map_or(u64::MAX, |size| estimate_bytes(size.keys, size.bytes))
+    }
+
+    async fn size(&self) -> Option<Size> {
         let client =
             Client::new(Limits { timeout: ESTIMATE_TIMEOUT, ..Limits::default() }, self.credentials.clone());
         for Target { address, .. } in &self.targets {
-            let answer = client.get(address, "/v1/usage?limit=1&consistency=stale").await;
-            if let Ok(Usage { total, .. }) = serde_json::from_slice(&answer.unwrap_or_default()) {
-                return estimate_bytes(total.amount.keys, total.amount.bytes);
+            let response = client.get(address, "/v1/usage?limit=1&consistency=stale").await;
+            if let Ok(Usage { total, .. }) = serde_json::from_slice(&response.unwrap_or_default()) {
+                return Some(Size { keys: total.amount.keys, bytes: total.amount.bytes });
             }
         }
-        u64::MAX
+        None
     }
 
     async fn begin(&self, client: &Client) -> Result<Download, RequestError> {
@@ -59,5 +105,29 @@ impl Nodes {
             }
         }
         Err(RequestError { failures })
+    }
+}
+
+/// The keys of the store, and their size with the values.
+struct Size {
+    keys: u64,
+    bytes: u64,
+}
+
+/// Reads the bytes of a backup as they arrive. They end when the download does, whether that is complete or not.
+pub struct Downloaded {
+    pieces: Receiver<Bytes>,
+    current: Bytes,
+}
+
+impl Read for Downloaded {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.current.is_empty() {
+            let Ok(next) = self.pieces.recv() else { return Ok(0) };
+            self.current = next;
+        }
+        let count = buffer.len().min(self.current.len());
+        self.current.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
     }
 }

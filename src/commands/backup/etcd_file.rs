@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use vaultdb_etcd_data::{Auth, Database, EtcdDataError, SnapshotWriter, Written};
+use vaultdb_storage::BackupFile;
 
 use super::download::Nodes;
-use super::file::{parent, save_as};
+use super::durable_file::{parent, save_as};
 use super::input::failed_at;
-use crate::commands::block_on::block_on;
 use crate::commands::output::{print, remark};
 use crate::commands::progress;
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ const AUTH_OFF: &str =
 pub fn save(file: &Path, nodes: &Nodes) -> Result<(), Failure> {
     if is_standard_stream(file) {
         let name = Path::new("the snapshot");
-        let written = convert(name, nodes, &std::env::temp_dir(), io::stdout().lock())?;
+        let written = convert(name, nodes, &std::env::temp_dir(), io::stdout())?;
         remark(report(name, nodes, &written).trim_end());
         return Ok(());
     }
@@ -35,12 +35,25 @@ pub fn save(file: &Path, nodes: &Nodes) -> Result<(), Failure> {
     print(report(file, nodes, &written))
 }
 
-fn convert(name: &Path, nodes: &Nodes, scratch_dir: &Path, out: impl Write) -> Result<Written, Failure> {
+fn convert(
+    name: &Path,
+    nodes: &Nodes,
+    scratch_dir: &Path,
+    out: impl Write + Send,
+) -> Result<Written, Failure> {
     let failed = failed_at::<EtcdDataError>(name);
     let mut writer = SnapshotWriter::new(scratch_dir, u64::MAX, Auth::default()).map_err(failed)?;
-    block_on(nodes.download(async |piece| writer.add(piece).map_err(failed)))?;
-    let _progress = progress::of_time("writing");
-    writer.finish(out).map_err(failed)
+    let sort = |downloaded| {
+        let mut backup = BackupFile::new(Path::new("the backup"), downloaded);
+        while let Some(piece) = backup.next_piece().map_err(Failure::other)? {
+            writer.add(piece).map_err(failed)?;
+        }
+        Ok(())
+    };
+    nodes.download_and_read(|_| Ok(()), sort)?;
+    let progress = progress::of_bytes("writing");
+    progress::set_estimated_bytes(&progress, writer.estimated_bytes());
+    writer.finish(progress.wrap_write(out)).map_err(failed)
 }
 
 fn report(name: &Path, nodes: &Nodes, Written { header, keys, auth, omitted_tokens }: &Written) -> String {

@@ -6,7 +6,7 @@ use std::io::{self, Cursor, IsTerminal, Read};
 use std::iter::from_fn;
 use std::path::Path;
 
-use vaultdb_archive::Decompressed;
+use vaultdb_archive::{is_compressed, Decompressed};
 use vaultdb_etcd_data::{is_data_directory, is_database, DataDirectory, Database, MAGIC_END};
 use vaultdb_kv::backup::Piece;
 use vaultdb_storage::BackupFile;
@@ -26,10 +26,23 @@ pub enum Input {
 }
 
 pub struct BackupInput {
-    pub reader: Box<dyn Read>,
+    reader: Box<dyn Read>,
     /// This is 0 for a pipe.
     bytes: u64,
     pub packing: Packing,
+    /// This is so for a full backup from an archive.
+    pub is_compressed: bool,
+}
+
+impl BackupInput {
+    /// Returns the stored bytes. The progress is shown until the reader is dropped.
+    pub fn with_progress(self, activity: &str) -> impl Read {
+        let progress = match self.bytes {
+            0 => progress::of_bytes(activity),
+            bytes => progress::of_total_bytes(activity, bytes),
+        };
+        progress.wrap_read(self.reader)
+    }
 }
 
 impl Input {
@@ -60,9 +73,10 @@ impl Input {
         reader.by_ref().take(MAGIC_END as u64).read_to_end(&mut magic).map_err(failed_at(name))?;
         let is_etcd = is_database(&magic);
         let packing = Packing::of(&magic);
+        let is_compressed = is_compressed(&magic);
         let reader = Box::new(Cursor::new(magic).chain(reader));
         if !is_etcd {
-            return Ok((name, Self::Backup(BackupInput { reader, bytes, packing })));
+            return Ok((name, Self::Backup(BackupInput { reader, bytes, packing, is_compressed })));
         }
         let opened = if bytes > 0 { File::open(file) } else { copy_of_pipe(reader, scratch_dir) };
         let database = Database::open(opened.map_err(failed_at(name))?).map_err(failed_at(name))?;
@@ -73,14 +87,11 @@ impl Input {
 /// Verifies the pieces of an [`Input::Backup`] on their way, and shows the progress. It may be a full backup from an archive.
 pub fn read_backup(
     name: &Path,
-    BackupInput { reader, bytes, packing }: BackupInput,
+    input: BackupInput,
     activity: &str,
 ) -> impl Iterator<Item = Result<Piece, Failure>> {
-    let progress = match bytes {
-        0 => progress::of_bytes(activity),
-        _ => progress::of_total_bytes(activity, bytes),
-    };
-    let mut backup = BackupFile::new(name, Decompressed::of_file(progress.wrap_read(reader)));
+    let packing = input.packing;
+    let mut backup = BackupFile::new(name, Decompressed::of_file(input.with_progress(activity)));
     let name = name.to_owned();
     from_fn(move || {
         backup.next_piece().map_err(|error| packing.explain(&name, Failure::other(error))).transpose()

@@ -3,6 +3,7 @@
 mod archive;
 mod command;
 mod download;
+mod durable_file;
 mod etcd_file;
 mod file;
 mod input;

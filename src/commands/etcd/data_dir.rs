@@ -7,10 +7,10 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
-use sha2::{Digest, Sha256};
 use vaultdb_consensus::bootstrap::{known_member, renew_instance, KnownMember};
 use vaultdb_etcd_data::{is_data_directory, DataDirectory, Database, EtcdDataError, Membership};
 use vaultdb_kv::text::hex;
+use vaultdb_kv::Sha256;
 use vaultdb_storage::write_atomic;
 
 use crate::data_dir_lock::DataDirLock;
@@ -124,7 +124,7 @@ fn fingerprint(layout: &Layout) -> Result<String, Failure> {
     let read =
         File::open(layout.database()).and_then(|file| file.take(FINGERPRINT_BYTES).read_to_end(&mut pages));
     read.map_err(|error| refusal(layout, format_args!("member/snap/db: {error}")))?;
-    Ok(hex(&Sha256::digest(pages)) + "\n")
+    Ok(hex(&Sha256::of(pages)) + "\n")
 }
 
 fn refusal(layout: &Layout, reason: impl Display) -> Failure {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
 use vaultdb_kv::transaction::ReadPoint;
-use vaultdb_kv::{AuthorName, Key, LeaseId, LeaseTerms, ListItem, Revision, Value, Versioned};
+use vaultdb_kv::{AuthorName, BlobId, Key, LeaseId, LeaseTerms, ListItem, Revision, Value, Versioned};
 
 /// What an event takes on disk besides keys and values, roughly.
 const EVENT_OVERHEAD_BYTES: usize = 40;
@@ -41,6 +41,18 @@ impl Position {
     /// Of the first change that the state at `point` does not have.
     pub(crate) fn after(point: ReadPoint) -> Self {
         Self { revision: point.revision + 1, index: point.changes }
+    }
+}
+
+impl From<BlobId> for Position {
+    fn from(BlobId { revision, index }: BlobId) -> Self {
+        Self { revision, index }
+    }
+}
+
+impl From<Position> for BlobId {
+    fn from(Position { revision, index }: Position) -> Self {
+        Self { revision, index }
     }
 }
 

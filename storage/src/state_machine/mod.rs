@@ -15,6 +15,7 @@ mod key_writes;
 mod large_txn;
 mod lease_writes;
 mod overlay;
+mod page;
 mod quota_use;
 mod range_table;
 mod registration;

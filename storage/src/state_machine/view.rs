@@ -7,15 +7,17 @@
 use std::sync::mpsc::{sync_channel, SyncSender};
 use std::sync::{Arc, Weak};
 
-use vaultdb_kv::{KeyBounds, KeySet, Lease, LeaseId, Page, PageFiller, PageRequest, Revision, Value};
+use rocksdb::DBPinnableSlice;
+use vaultdb_kv::{BlobId, KeyBounds, KeySet, Lease, LeaseId, Page, PageRequest, Revision, Value};
 
+use super::page::fill_page;
 use super::store_state::StoreState;
 use crate::engine::interface::{Engine, VisitRecord};
 use crate::engine::memory::MemoryEngine;
 use crate::engine::rocksdb::view::RocksView;
 use crate::engine::write_behind::WriteBehindEngine;
 use crate::error::{ReadFailure, StorageError};
-use crate::state::record::{Content, Position};
+use crate::state::record::Position;
 use crate::types::{AppliedState, LogId};
 
 /// Page requests that may wait in a view's channel.
@@ -37,6 +39,7 @@ enum Source {
 enum Request {
     Page { page: Box<PageRequest>, answer: SyncSender<Result<Page, ReadFailure>> },
     Leases { after: Option<LeaseId>, leases_max: usize, answer: SyncSender<Result<Vec<Lease>, ReadFailure>> },
+    Blobs { positions: Vec<Position>, answer: SyncSender<Result<Vec<Value>, ReadFailure>> },
 }
 
 impl Request {
@@ -48,13 +51,16 @@ impl Request {
                     let scan = |stretch: &KeyBounds| view.scan_records(stretch, reverse, visit);
                     engine.for_each_stretch(&bounds, reverse, view.revision, scan)
                 };
-                let load = |position: Position| {
-                    Ok(view.value(position)?.ok_or_else(|| StorageError::missing_value(position.revision))?)
-                };
-                drop(answer.send(fill_page(page, scan, load)));
+                drop(answer.send(fill_page(page, scan, |positions| view.values(positions))));
             }
             Request::Leases { after, leases_max, answer } => {
                 drop(answer.send(view.leases(*after, *leases_max).map_err(Into::into)));
+            }
+            Request::Blobs { positions, answer } => {
+                let copy = |found: Vec<DBPinnableSlice<'_>>| {
+                    found.iter().map(|value| Value::copy_from_slice(value)).collect()
+                };
+                drop(answer.send(view.values(positions).map(copy)));
             }
         }
     }
@@ -121,12 +127,12 @@ impl View {
             Source::Disk(requests) => {
                 ask(requests, |answer| Request::Page { page: request.clone().into(), answer })?
             }
-            Source::Memory(data) => fill_page(
+            Source::Memory(data) => fill_page::<&[u8]>(
                 request,
                 |bounds, reverse, visit| {
                     data.scan_records(&bounds, reverse, self.revision..=self.revision, visit)
                 },
-                |position| Err(StorageError::missing_value(position.revision).into()),
+                |positions| Err(StorageError::missing_value(positions[0].revision).into()),
             ),
             Source::History => {
                 let state = state.as_ref().ok_or_else(|| StorageError::refused("the store is closed"))?;
@@ -136,14 +142,11 @@ impl View {
                     |bounds, reverse, visit| {
                         reader.scan_records(&KeySet::Range(bounds), self.revision.into(), reverse, visit)
                     },
-                    |position| reader.value_apart(position),
+                    |positions| positions.iter().map(|position| reader.value_apart(*position)).collect(),
                 )
             }
         };
-        match state {
-            Some(state) => state.watched(page),
-            None => page,
-        }
+        self.watched(page)
     }
 
     /// Returns the leases that follow `after`, which is the last one of the previous call. Those that are ending are left out. This
@@ -154,9 +157,23 @@ impl View {
             Source::Memory(data) => Ok(data.leases(after, leases_max)),
             Source::History => return Err(StorageError::refused("the history has no leases").into()),
         };
+        self.watched(leases)
+    }
+
+    /// Returns values that the pages of a view of the current state [have left out](Page::blobs). This may read the disk.
+    pub fn blobs(&self, ids: &[BlobId]) -> Result<Vec<Value>, ReadFailure> {
+        let Source::Disk(requests) = &self.source else {
+            return Err(StorageError::refused("this view has no values apart from their keys").into());
+        };
+        let positions = ids.iter().map(|id| Position::from(*id)).collect();
+        self.watched(ask(requests, |answer| Request::Blobs { positions, answer })?)
+    }
+
+    /// Lets the store notice the damage that a read has found.
+    fn watched<T>(&self, read: Result<T, ReadFailure>) -> Result<T, ReadFailure> {
         match self.state.upgrade() {
-            Some(state) => state.watched(leases),
-            None => leases,
+            Some(state) => state.watched(read),
+            None => read,
         }
     }
 }
@@ -174,26 +191,4 @@ fn ask<T>(
 /// The thread panicked, since otherwise it ends with the view.
 fn thread_ended() -> StorageError {
     StorageError::Poisoned { reason: "the thread of a view ended".into() }
-}
-
-/// `scan` gets the bounds and whether to go in reverse. `load` reads a value that is stored apart.
-fn fill_page(
-    request: &PageRequest,
-    scan: impl Fn(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
-    load: impl Fn(Position) -> Result<Value, ReadFailure>,
-) -> Result<Page, ReadFailure> {
-    let mut filler = PageFiller::new(request);
-    while let Some(bounds) = filler.next_range() {
-        scan(bounds, request.query.reverse, &mut |key, header, value| {
-            Ok(match value {
-                _ if !header.exists() => true,
-                Content::Inline(value) => filler.push(header.list_item(key, value)),
-                Content::Apart { .. } if !request.query.needs_value(key) => {
-                    filler.push(header.list_item(key, &[]))
-                }
-                Content::Apart { .. } => filler.push(header.list_item(key, &load(header.position)?)),
-            })
-        })?;
-    }
-    Ok(filler.finish())
 }

@@ -1,7 +1,11 @@
-//! Backups through standard input and output, and the hash of a backup's file.
+//! Backups through standard input and output, the hash of a backup's file, and downloads that go wrong.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
 use std::process::Command;
+use std::thread;
 
 use crate::support::commands::{client, fails, input, succeeds};
 use crate::support::{vaultdb, Cluster};
@@ -35,4 +39,50 @@ fn backups_in_files_and_pipes_have_the_hash_that_sha256sum_prints() {
     fails(&mut verify(&piped.stdout[..1_000]), 1, &["standard input is "]);
     let full = fs::File::options().write(true).open("/dev/full").unwrap();
     fails(client(&cluster, &["backup", "save", "-"]).stdout(full), 1, &["standard output: "]);
+}
+
+/// Saves `file` from a server that sends `body`, which is less than it has announced if `announced_bytes` says so.
+fn save_from_server(file: &Path, format: &str, body: &[u8], announced_bytes: usize, words: &[&str]) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let (mut connection, _) = listener.accept().unwrap();
+            let mut request = BufReader::new(&connection).lines();
+            request.find(|line| line.as_ref().unwrap().is_empty());
+            write!(connection, "HTTP/1.1 200 OK\r\nContent-Length: {announced_bytes}\r\n\r\n").unwrap();
+            // The command hangs up once it has seen the damage.
+            let _ = connection.write_all(body);
+        });
+        fails(vaultdb().args(["backup", "save", "--format", format, "--from", &address]).arg(file), 1, words);
+    });
+}
+
+#[test]
+fn a_bad_download_leaves_the_previous_file_alone() {
+    let cluster = Cluster::start(1);
+    // The backup is larger than all buffers between the stages of the command.
+    for number in 0..24 {
+        cluster.must_put(0, &format!("key{number:02}"), &"v".repeat(1_000_000));
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("saved");
+    succeeds(client(&cluster, &["backup", "save"]).arg(&file));
+    let good = fs::read(&file).unwrap();
+    let flipped = |at: usize| [&good[..at], &[good[at] ^ 1], &good[at + 1..]].concat();
+    for format in ["vaultdb", "etcd"] {
+        for (body, reason) in [
+            (flipped(1_000), "checksum"),
+            (flipped(good.len() - 100), "checksum"),
+            (good[..good.len() - 1].to_vec(), "truncated"),
+            ([&good[..], b"more"].concat(), "bytes follow the trailer"),
+        ] {
+            save_from_server(&file, format, &body, body.len(), &["the backup is damaged at byte", reason]);
+        }
+        // The cause is the lost connection, whether the backup is complete by then or not.
+        save_from_server(&file, format, &good[..good.len() / 2], good.len(), &["127.0.0.1"]);
+        save_from_server(&file, format, &good, good.len() + 1, &["127.0.0.1"]);
+        assert!(fs::read(&file).unwrap() == good);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no partial file is left");
+    }
 }

@@ -1,10 +1,10 @@
 //! `GET /`: the dashboard, one document that loads nothing else. Its data comes from the HTTP API.
 
 use std::sync::LazyLock;
+use vaultdb_kv::Sha256;
 
 use actix_web::http::header::{HeaderValue, CONTENT_SECURITY_POLICY};
 use base64::prelude::{Engine as _, BASE64_STANDARD};
-use sha2::{Digest, Sha256};
 
 use crate::options::WebOptions;
 use crate::response::reply::{Media, Reply};
@@ -90,7 +90,7 @@ fn html(node_name: &str, insecure: bool) -> String {
 
 /// How a policy refers to an inline element (CSP level 3, section 2.3.1).
 fn csp_hash(content: &str) -> String {
-    format!("sha256-{}", BASE64_STANDARD.encode(Sha256::digest(content)))
+    format!("sha256-{}", BASE64_STANDARD.encode(Sha256::of(content)))
 }
 
 fn escape(text: &str) -> String {

@@ -11,6 +11,9 @@ use crate::problem::{Code, Problem};
 use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Worker};
 
+/// Each piece costs a system call here, and wakes the client.
+const PIECE_BYTES: usize = 256 << 10;
+
 pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let params = call.params()?;
     // A backup must be possible while clients hold all other places.
@@ -39,11 +42,12 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
         );
         Content::stream_blocks(
             blocks.map_err(|overload| Problem::from(overload).of_read(freshness.consistency))?,
+            PIECE_BYTES,
         )
     };
     let disposition = format!("attachment; filename=\"vaultdb-{revision}.backup\"");
     let disposition = HeaderValue::try_from(disposition).expect("digits are valid");
-    let reply = Reply::new(Media::Raw, content).at(revision).of_read(freshness.consistency);
+    let reply = Reply::new(Media::Raw, content).at(revision).of_read(freshness.consistency).closing();
     Ok(reply.with_header(CONTENT_DISPOSITION, disposition))
 }
 

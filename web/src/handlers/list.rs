@@ -14,7 +14,7 @@ use crate::request::cursor::{Cursor, Origin};
 use crate::request::list_query::{cursor_expired, ListParams};
 use crate::request::query::Params;
 use crate::response::list_json::{finish_page, push_element, push_line};
-use crate::response::reply::{Content, Media, Reply};
+use crate::response::reply::{Content, Media, Reply, STREAM_PIECE_BYTES};
 use crate::worker::{Call, Worker};
 
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
@@ -64,7 +64,7 @@ async fn stream(worker: &Worker, call: Call<'_>, list: ListParams) -> Result<Rep
     let timeout = params.timeout.unwrap_or(worker.shared.options.request_timeout);
     let pages = stream.pages(&worker.node, &listing, first, timeout);
     let pages = pages.map_err(|overload| Problem::from(overload).of_read(freshness.consistency))?;
-    let content = Content::stream_blocks(pages.map_ok(|page| Bytes::from(page.body)));
+    let content = Content::stream_blocks(pages.map_ok(|page| Bytes::from(page.body)), STREAM_PIECE_BYTES);
     Ok(reply(content))
 }
 

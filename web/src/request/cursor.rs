@@ -136,6 +136,7 @@ impl<'a> QueryFields<'a> {
             keys_only: self.keys_only,
             revision: None,
             within: None,
+            omits_blobs: false,
         }
     }
 }

@@ -84,6 +84,7 @@ impl ListParams {
             separator: self.separator.clone(),
             search: self.search.clone(),
             within: None,
+            omits_blobs: false,
         }
     }
 

@@ -14,7 +14,7 @@ use actix_web::http::header::{
     CROSS_ORIGIN_RESOURCE_POLICY, ETAG, REFERRER_POLICY, RETRY_AFTER, WWW_AUTHENTICATE,
     X_CONTENT_TYPE_OPTIONS,
 };
-use actix_web::http::StatusCode;
+use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::HttpResponse;
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, Stream, StreamExt, TryStreamExt};
@@ -33,7 +33,7 @@ const VAULT_CREATED: HeaderName = HeaderName::from_static("vault-created");
 const VAULT_VERSION: HeaderName = HeaderName::from_static("vault-version");
 const VAULT_LEASE: HeaderName = HeaderName::from_static("vault-lease");
 /// As much as actix-http buffers before it waits for the client.
-const STREAM_PIECE_BYTES: usize = 32 * 1024;
+pub(crate) const STREAM_PIECE_BYTES: usize = 32 * 1024;
 /// Digits of the largest revision.
 const REVISION_DIGITS_MAX: usize = 20;
 
@@ -96,9 +96,12 @@ impl Content {
     }
 
     /// Streams large blocks in pieces: actix-http copies each into a buffer of the connection, where it stays until the
-    /// client has read it.
-    pub(crate) fn stream_blocks(blocks: impl Stream<Item = io::Result<Bytes>> + 'static) -> Self {
-        Self::stream(blocks.map_ok(pieces).try_flatten())
+    /// client has read it. That buffer never shrinks, so pieces above [`STREAM_PIECE_BYTES`] need [`Reply::closing`].
+    pub(crate) fn stream_blocks(
+        blocks: impl Stream<Item = io::Result<Bytes>> + 'static,
+        piece_bytes: usize,
+    ) -> Self {
+        Self::stream(blocks.map_ok(move |block| pieces(block, piece_bytes)).try_flatten())
     }
 
     fn into_body(self) -> BoxBody {
@@ -111,9 +114,9 @@ impl Content {
     }
 }
 
-fn pieces(mut block: Bytes) -> impl Stream<Item = io::Result<Bytes>> {
+fn pieces(mut block: Bytes, piece_bytes: usize) -> impl Stream<Item = io::Result<Bytes>> {
     stream::iter(std::iter::from_fn(move || {
-        let next = block.split_to(block.len().min(STREAM_PIECE_BYTES));
+        let next = block.split_to(block.len().min(piece_bytes));
         (!next.is_empty()).then_some(Ok(next))
     }))
 }
@@ -132,6 +135,8 @@ pub(crate) struct Reply {
     pub(crate) lineage: Option<(Revision, u64)>,
     /// One header that only this answer has.
     pub(crate) header: Option<(HeaderName, HeaderValue)>,
+    /// Whether the connection ends with this response.
+    pub(crate) closes: bool,
 }
 
 impl Reply {
@@ -145,6 +150,7 @@ impl Reply {
             etag: None,
             lineage: None,
             header: None,
+            closes: false,
         }
     }
 
@@ -180,6 +186,11 @@ impl Reply {
 
     pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.header = Some((name, value));
+        self
+    }
+
+    pub(crate) fn closing(mut self) -> Self {
+        self.closes = true;
         self
     }
 
@@ -275,6 +286,9 @@ impl CommonHeaders {
             Reply::of_problem(problem, leader.map(|leader| leader.name.as_str()))
         });
         let mut response = HttpResponse::with_body(reply.status, reply.content.into_body());
+        if reply.closes {
+            response.head_mut().set_connection_type(ConnectionType::Close);
+        }
         let headers = response.headers_mut();
         if let Some(leadership) = leadership {
             let LeaderHeaders { leader, term, .. } = self.leader_headers(leadership);

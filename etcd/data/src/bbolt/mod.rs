@@ -8,4 +8,4 @@ mod write;
 
 pub use page::{is_database, MAGIC_END};
 pub(crate) use read::BoltFile;
-pub(crate) use write::{write_file, Builder};
+pub(crate) use write::{write_file, Builder, Element, Value};

@@ -20,14 +20,17 @@ pub(crate) fn write_file(
     out: &mut dyn Write,
     fill: impl Fn(&mut Builder<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let build = |out: &mut dyn Write| {
+    let build = |out: Option<&mut dyn Write>| {
+        let out = out.map(|out| out as &mut dyn Write);
         let mut builder = Builder { out, pages: META_PAGES, buckets: BTreeMap::new() };
         fill(&mut builder)?;
-        let bucket = |(name, root): (&str, u64)| Ok((name.into(), [root, 0].map(u64::to_le_bytes).concat()));
+        let bucket = |(name, root): (&str, u64)| {
+            Ok((name.into(), Value::Bytes([root, 0].map(u64::to_le_bytes).concat())))
+        };
         let buckets = take(&mut builder.buckets).into_iter().map(bucket);
         builder.tree(IS_BUCKET, buckets).map(|root| (root, builder.pages))
     };
-    let (root, pages) = build(&mut io::sink())?;
+    let (root, pages) = build(None)?;
     for id in 0..META_PAGES {
         let mut page = Vec::new();
         Header { id, kind: META, elements: 0, overflow: 0 }.encode(&mut page);
@@ -35,20 +38,48 @@ pub(crate) fn write_file(
         page.resize(PAGE_BYTES, 0);
         out.write_all(&page)?;
     }
-    build(out).map(drop)
+    let written = build(Some(out))?;
+    assert_eq!(written, (root, pages), "both runs build the same tree");
+    Ok(())
 }
 
 pub(crate) struct Builder<'o> {
-    out: &'o mut dyn Write,
+    /// The first run has none, and only counts the pages.
+    out: Option<&'o mut dyn Write>,
     pages: u64,
     /// With their root pages.
     buckets: BTreeMap<&'static str, u64>,
 }
 
+/// A key and its value.
+pub(crate) type Element = (Vec<u8>, Value);
+
+pub(crate) enum Value {
+    Bytes(Vec<u8>),
+    /// This is enough while the builder [is measuring](Builder::is_measuring).
+    Length(usize),
+}
+
+impl Value {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Value::Bytes(bytes) => bytes.len(),
+            Value::Length(length) => *length,
+        }
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Value::Bytes(bytes) => bytes,
+            Value::Length(_) => unreachable!("only the first run takes lengths"),
+        }
+    }
+}
+
 /// In a branch, the values are the pages of the children.
 #[derive(Default)]
 struct Node {
-    entries: Vec<Entry>,
+    entries: Vec<Element>,
     /// Without the header.
     bytes: usize,
 }
@@ -67,13 +98,32 @@ impl Builder<'_> {
         name: &'static str,
         entries: impl IntoIterator<Item = io::Result<Entry>>,
     ) -> io::Result<()> {
-        let root = self.tree(0, entries)?;
+        let elements = entries.into_iter().map(|entry| entry.map(|(key, value)| (key, Value::Bytes(value))));
+        self.bucket_of_elements(name, elements)
+    }
+
+    /// Whether this is the first run, which needs only the lengths of the values.
+    pub(crate) fn is_measuring(&self) -> bool {
+        self.out.is_none()
+    }
+
+    /// Like [`Builder::bucket`], for values that are expensive to read.
+    pub(crate) fn bucket_of_elements(
+        &mut self,
+        name: &'static str,
+        elements: impl IntoIterator<Item = io::Result<Element>>,
+    ) -> io::Result<()> {
+        let root = self.tree(0, elements)?;
         self.buckets.insert(name, root);
         Ok(())
     }
 
     /// Returns the root page.
-    fn tree(&mut self, flags: u32, entries: impl IntoIterator<Item = io::Result<Entry>>) -> io::Result<u64> {
+    fn tree(
+        &mut self,
+        flags: u32,
+        entries: impl IntoIterator<Item = io::Result<Element>>,
+    ) -> io::Result<u64> {
         let mut tree = Tree { levels: vec![Node::default()], flags };
         entries.into_iter().try_for_each(|entry| self.add(&mut tree, 0, entry?))?;
         let mut level = 0;
@@ -84,7 +134,7 @@ impl Builder<'_> {
         self.write(level, flags, &tree.levels[level].entries)
     }
 
-    fn add(&mut self, tree: &mut Tree, level: usize, entry: Entry) -> io::Result<()> {
+    fn add(&mut self, tree: &mut Tree, level: usize, entry: Element) -> io::Result<()> {
         if level == tree.levels.len() {
             tree.levels.push(Node::default());
         }
@@ -107,14 +157,17 @@ impl Builder<'_> {
     fn close(&mut self, tree: &mut Tree, level: usize) -> io::Result<()> {
         let mut entries = take(&mut tree.levels[level]).entries;
         let id = self.write(level, tree.flags, &entries)?;
-        self.add(tree, level + 1, (entries.swap_remove(0).0, id.to_le_bytes().into()))
+        self.add(tree, level + 1, (entries.swap_remove(0).0, Value::Bytes(id.to_le_bytes().into())))
     }
 
     /// Returns the page.
-    fn write(&mut self, level: usize, flags: u32, entries: &[Entry]) -> io::Result<u64> {
+    fn write(&mut self, level: usize, flags: u32, entries: &[Element]) -> io::Result<u64> {
         let bytes = HEADER_BYTES + entries.iter().map(|entry| entry_bytes(level, entry)).sum::<usize>();
         let (id, pages, is_leaf) = (self.pages, bytes.div_ceil(PAGE_BYTES), level == 0);
-        let (mut table, kind) = (Vec::new(), if is_leaf { LEAF } else { BRANCH });
+        self.pages += pages as u64;
+        let Some(out) = &mut self.out else { return Ok(id) };
+        let mut table = Vec::with_capacity(HEADER_BYTES + entries.len() * ELEMENT_BYTES);
+        let kind = if is_leaf { LEAF } else { BRANCH };
         let elements = u16::try_from(entries.len()).expect("a node is full at eight pages");
         Header { id, kind, elements, overflow: pages as u32 - 1 }.encode(&mut table);
         let mut offset = entries.len() * ELEMENT_BYTES;
@@ -124,30 +177,29 @@ impl Builder<'_> {
             table.put_u32_le(key.len() as u32);
             match is_leaf {
                 true => table.put_u32_le(value.len() as u32),
-                false => table.put_slice(value),
+                false => table.put_slice(value.bytes()),
             }
             // The next element is one nearer to the data.
             offset = offset + entry_bytes(level, entry) - 2 * ELEMENT_BYTES;
         }
-        self.out.write_all(&table)?;
+        out.write_all(&table)?;
         for (key, value) in entries {
-            self.out.write_all(key)?;
-            self.out.write_all(if is_leaf { value } else { &[] })?;
+            out.write_all(key)?;
+            out.write_all(if is_leaf { value.bytes() } else { &[] })?;
         }
-        self.out.write_all(&[0; PAGE_BYTES][..pages * PAGE_BYTES - bytes])?;
-        self.pages += pages as u64;
+        out.write_all(&[0; PAGE_BYTES][..pages * PAGE_BYTES - bytes])?;
         Ok(id)
     }
 }
 
 impl Node {
-    fn push(&mut self, level: usize, entry: Entry) {
+    fn push(&mut self, level: usize, entry: Element) {
         self.bytes += entry_bytes(level, &entry);
         self.entries.push(entry);
     }
 }
 
-fn entry_bytes(level: usize, (key, value): &Entry) -> usize {
+fn entry_bytes(level: usize, (key, value): &Element) -> usize {
     ELEMENT_BYTES + key.len() + if level == 0 { value.len() } else { 0 }
 }
 

@@ -8,8 +8,8 @@ use std::io::Write;
 
 use tempfile::{tempdir, tempfile};
 use vaultdb_etcd_data::{Auth, Database, EtcdDataError, Member, SnapshotWriter};
-use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupFormat, BackupHeader, Record};
-use vaultdb_kv::{Key, LeaseId, ListItem, Ttl, Versioned};
+use vaultdb_kv::backup::{BackupHeader, Piece, Record};
+use vaultdb_kv::{Key, LeaseId, Ttl, Versioned};
 
 use patched::{open_patched, read_all, DATABASE};
 
@@ -26,7 +26,7 @@ fn refusal(bytes: &[u8]) -> String {
 }
 
 /// At revision 100, without leases.
-fn backup(records: &[Record]) -> Vec<u8> {
+fn snapshot(records: &[Record]) -> Vec<u8> {
     let header = BackupHeader {
         cluster_id: "c".into(),
         node: "n".into(),
@@ -40,22 +40,12 @@ fn backup(records: &[Record]) -> Vec<u8> {
         omitted: None,
         quotas: Default::default(),
     };
-    let ((mut encoder, beginning), mut block) =
-        (BackupEncoder::begin(&header, BackupFormat::V2, false), Vec::new());
-    for (key, Versioned { value, revision, created, version, lease }) in records {
-        let (key, value) = (key.as_bytes(), Some(&value[..]));
-        let item =
-            ListItem { key, value, revision: *revision, created: *created, version: *version, lease: *lease };
-        encode_record(&item, &mut block);
-    }
-    [beginning, encoder.block(records.len(), &block), encoder.end()].concat()
-}
-
-fn snapshot(backup: &[u8]) -> Result<Vec<u8>, EtcdDataError> {
-    let (mut writer, mut out) =
-        (SnapshotWriter::new(&std::env::temp_dir(), u64::MAX, Auth::default())?, Vec::new());
-    backup.chunks(7).try_for_each(|chunk| writer.add(chunk))?;
-    writer.finish(&mut out).map(|_| out)
+    let mut writer = SnapshotWriter::new(&std::env::temp_dir(), u64::MAX, Auth::default()).unwrap();
+    writer.add(Piece::Header(header)).unwrap();
+    records.chunks(7).for_each(|block| writer.add(Piece::Block(block.to_vec())).unwrap());
+    let mut out = Vec::new();
+    assert_eq!(writer.finish(&mut out).unwrap().keys, records.len() as u64);
+    out
 }
 
 #[test]
@@ -116,7 +106,7 @@ fn a_snapshot_has_the_keys_and_the_revision_of_its_backup_and_ends_its_missing_l
             Versioned { lease: LeaseId::new(number as i64 % 3 - 1), ..stored },
         )
     }));
-    let database = open(&snapshot(&backup(&records)).unwrap()).unwrap();
+    let database = open(&snapshot(&records)).unwrap();
     let (leases, found) = read_all(&database, &std::env::temp_dir()).unwrap();
     assert!(database.revision == 100 && found == records);
     let terms = Vec::from_iter(leases.iter().map(|lease| (lease.terms.id.get(), lease.terms.ttl)));
@@ -125,9 +115,7 @@ fn a_snapshot_has_the_keys_and_the_revision_of_its_backup_and_ends_its_missing_l
 
 #[test]
 fn what_is_cut_off_or_altered_is_refused() {
-    let backup = backup(&[(Key::new("key").unwrap(), Versioned::new("value".into(), 2))]);
-    assert!(snapshot(&backup[..backup.len() - 1]).unwrap_err().to_string().contains("truncated"));
-    let mut bytes = snapshot(&backup).unwrap();
+    let mut bytes = snapshot(&[(Key::new("key").unwrap(), Versioned::new("value".into(), 2))]);
     open(&bytes[..bytes.len() - 32]).expect("the SHA-256 is optional");
     for end in [0, 512, PAGE_BYTES, 3 * PAGE_BYTES, bytes.len() - 1] {
         assert!(refusal(&bytes[..end]).contains("it ends"), "{end}");

@@ -12,6 +12,7 @@ pub(super) mod event_cursor;
 pub(super) mod leases;
 mod manifest;
 pub(crate) mod metadata;
+mod parallel_reads;
 mod retry;
 pub(crate) mod scan;
 pub(crate) mod settings;

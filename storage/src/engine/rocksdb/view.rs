@@ -1,9 +1,9 @@
 //! The database as of one moment.
 
-use rocksdb::{Snapshot, DB};
-use vaultdb_kv::{KeyBounds, Lease, LeaseId, Revision, Value};
+use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot, DB};
+use vaultdb_kv::{KeyBounds, Lease, LeaseId, Revision};
 
-use super::{leases, scan};
+use super::{leases, parallel_reads, scan};
 use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::engine::summaries::Edge;
@@ -14,6 +14,9 @@ use crate::types::LogId;
 
 /// A range has up to some thousand records, so little is lost if its keys outside of an edge turn out to be more than these.
 const OUTSIDE_RECORDS_MAX: usize = 128;
+/// The values of a listing would push the indexes of the files out of the block cache, although each further value needs those.
+/// RocksDB caches either all blocks of a read or none. So only a few reads fill the cache, which is enough to bring the indexes in.
+const READS_PER_CACHED_READ: usize = 8;
 
 pub(crate) struct RocksView<'e> {
     db: &'e DB,
@@ -33,9 +36,18 @@ impl<'e> RocksView<'e> {
         Ok(Self { db, snapshot, log_id, revision })
     }
 
-    pub(crate) fn value(&self, position: Position) -> Result<Option<Value>, ReadFailure> {
-        let found = self.snapshot.get_pinned(key_layout::value_key(position))?;
-        Ok(found.map(|value| Value::copy_from_slice(&value)))
+    /// Reads values that are stored apart. One that is missing is damage.
+    pub(crate) fn values(&self, positions: &[Position]) -> Result<Vec<DBPinnableSlice<'_>>, ReadFailure> {
+        let read = |number: usize| {
+            let mut options = ReadOptions::default();
+            options.fill_cache(number.is_multiple_of(READS_PER_CACHED_READ));
+            self.snapshot.get_pinned_opt(key_layout::value_key(positions[number]), options)
+        };
+        let found = parallel_reads::read_all(positions.len(), read);
+        let require = |(found, position): (Result<Option<_>, rocksdb::Error>, &Position)| {
+            Ok(found?.ok_or_else(|| StorageError::missing_value(position.revision))?)
+        };
+        found.into_iter().zip(positions).map(require).collect()
     }
 
     /// See [`View::leases`](crate::View::leases).

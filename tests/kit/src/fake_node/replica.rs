@@ -16,8 +16,8 @@ use vaultdb_actors::{
 };
 use vaultdb_consensus::{Consensus, SplitBrainStatus};
 use vaultdb_kv::{
-    version, AdminError, Applied, ApplyResult, Consistency, Freshness, Key, Lease, LeaseId, LeaseTime,
-    MemberRole, NodeId, Page, PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
+    version, AdminError, Applied, ApplyResult, BlobId, Consistency, Freshness, Key, Lease, LeaseId,
+    LeaseTime, MemberRole, NodeId, Page, PageRequest, ReadError, Refusal, Revision, Tokens, Value, Versioned,
 };
 use vaultdb_storage::StateMachine;
 
@@ -318,5 +318,9 @@ impl View for FakeView {
 
     fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadError> {
         Ok(self.view.leases(after, leases_max)?)
+    }
+
+    fn blobs(&self, ids: &[BlobId]) -> Result<Vec<Value>, ReadError> {
+        Ok(self.view.blobs(ids)?)
     }
 }

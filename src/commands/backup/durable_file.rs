@@ -1,0 +1,90 @@
+//! Writes a large file, and gives it its name once it is durable.
+//!
+//! Invariant: after any failure or crash, the name has either the previous file or the whole new one.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{sync_channel, SyncSender};
+use std::thread;
+
+use vaultdb_storage::evict_from_page_cache;
+
+use super::input::failed_at;
+use crate::failure::Failure;
+
+/// The file is synced in steps of this size while it grows. One sync at the end would leave the disk idle until then, and would then
+/// delay the log of a node on the same disk.
+const SYNC_BYTES: usize = 16 << 20;
+
+/// `write` gets a new file and its temporary name. Once that has succeeded and the file is durable, it replaces `file`.
+pub(super) fn save_as<T>(
+    file: &Path,
+    write: impl FnOnce(&Path, &mut SyncedFile<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut partial = file.as_os_str().to_owned();
+    partial.push(format!(".partial-{}", std::process::id()));
+    let partial = PathBuf::from(partial);
+    let out = File::create_new(&partial).map_err(failed_at(&partial))?;
+    let saved = write_durably(&partial, &out, write).and_then(|written| {
+        fs::rename(&partial, file).map_err(failed_at(file))?;
+        File::open(parent(file)).and_then(|dir| dir.sync_all()).map_err(failed_at(file))?;
+        Ok(written)
+    });
+    if saved.is_err() {
+        // The partial file may have been renamed.
+        let _ = fs::remove_file(&partial);
+    }
+    saved
+}
+
+pub(super) fn parent(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn write_durably<T>(
+    name: &Path,
+    file: &File,
+    write: impl FnOnce(&Path, &mut SyncedFile<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let (sync_requests, requested) = sync_channel(1);
+    let written = thread::scope(|scope| {
+        let syncer = scope.spawn(move || requested.iter().try_for_each(|()| sync_step(file)));
+        let written = write(name, &mut SyncedFile { file, unsynced_bytes: 0, sync_requests });
+        // The kernel reports a lost write only once, so the last sync would not repeat this error.
+        syncer.join().expect("syncing does not panic").map_err(failed_at(name))?;
+        written
+    })?;
+    file.sync_all().map_err(failed_at(name))?;
+    Ok(written)
+}
+
+/// The synced pages leave the page cache. Nobody reads them soon, and they would displace those of a node on this machine.
+fn sync_step(file: &File) -> io::Result<()> {
+    file.sync_data()?;
+    evict_from_page_cache(file);
+    Ok(())
+}
+
+/// A file that another thread syncs. A write waits if that thread is more than a step behind.
+pub(super) struct SyncedFile<'f> {
+    file: &'f File,
+    unsynced_bytes: usize,
+    sync_requests: SyncSender<()>,
+}
+
+impl Write for SyncedFile<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced_bytes >= SYNC_BYTES {
+            self.sync_requests.send(()).map_err(|_| io::Error::other("a sync has failed"))?;
+            self.unsynced_bytes = 0;
+        }
+        let count = self.file.write(bytes)?;
+        self.unsynced_bytes += count;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

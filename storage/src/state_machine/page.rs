@@ -1,0 +1,176 @@
+//! Fills a page of a listing from the records of a scan.
+//!
+//! A large value is stored apart from its record, in the order of the writes. The values of a page are therefore scattered over the
+//! disk. They are requested in batches, so that the disk can work on several at once.
+
+use vaultdb_kv::{KeyBounds, Page, PageFiller, PageRequest};
+
+use crate::engine::interface::VisitRecord;
+use crate::error::ReadFailure;
+use crate::state::record::{Content, Header, Position};
+
+/// A batch ends with the record that makes it this large.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The limit on the records of a batch, whose keys and values may be tiny.
+const BATCH_RECORDS_MAX: usize = 1_024;
+
+/// `scan` gets the bounds and whether to go in reverse. `load` returns the values that are stored at some positions, in their order.
+pub(super) fn fill_page<V: AsRef<[u8]>>(
+    request: &PageRequest,
+    scan: impl Fn(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
+    load: impl Fn(&[Position]) -> Result<Vec<V>, ReadFailure>,
+) -> Result<Page, ReadFailure> {
+    let mut filler = PageFiller::new(request);
+    let mut batch = Batch::default();
+    while let Some(bounds) = filler.next_range() {
+        scan(bounds, request.query.reverse, &mut |key, header, stored| {
+            if !header.exists() {
+                return Ok(true);
+            }
+            let value = match stored {
+                Content::Apart { .. } if !request.query.needs_value(key) => Content::Inline(&[][..]),
+                Content::Apart { bytes } if request.query.omits_blobs => {
+                    return Ok(filler.push_without_blob(
+                        header.list_item(key, &[]),
+                        header.position.into(),
+                        bytes,
+                    ));
+                }
+                stored => stored,
+            };
+            // A record with its value waits only if one before it does.
+            if let (Content::Inline(value), true) = (value, batch.records.is_empty()) {
+                return Ok(filler.push(header.list_item(key, value)));
+            }
+            batch.add(key, header, value);
+            if batch.is_full() || filler.may_end_scan(batch.records.len(), batch.bytes, key) {
+                return batch.move_to(&mut filler, &load);
+            }
+            Ok(true)
+        })?;
+        batch.move_to(&mut filler, &load)?;
+    }
+    Ok(filler.finish())
+}
+
+/// Consecutive records, of which at least the first waits for its value.
+#[derive(Default)]
+struct Batch {
+    records: Vec<(Vec<u8>, Header, Content)>,
+    /// The size of their keys and values.
+    bytes: usize,
+}
+
+impl Batch {
+    fn add(&mut self, key: &[u8], header: Header, value: Content<&[u8]>) {
+        self.bytes += key.len() + value.len();
+        self.records.push((key.to_vec(), header, value.copied()));
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= BATCH_BYTES_MAX || self.records.len() >= BATCH_RECORDS_MAX
+    }
+
+    /// Empties the batch. Returns `false` if the filler has ended the scan.
+    fn move_to<V: AsRef<[u8]>>(
+        &mut self,
+        filler: &mut PageFiller<'_>,
+        load: impl Fn(&[Position]) -> Result<Vec<V>, ReadFailure>,
+    ) -> Result<bool, ReadFailure> {
+        let Self { records, bytes } = std::mem::take(self);
+        if records.is_empty() {
+            return Ok(true);
+        }
+        let waiting = records.iter().filter(|(_, _, value)| matches!(value, Content::Apart { .. }));
+        let positions = Vec::from_iter(waiting.map(|(_, header, _)| header.position));
+        let loaded = load(&positions)?;
+        let mut loaded = loaded.iter();
+        filler.reserve(records.len(), bytes);
+        for (key, header, value) in &records {
+            let value = match value {
+                Content::Inline(value) => value,
+                Content::Apart { .. } => loaded.next().expect("each position has a value").as_ref(),
+            };
+            if !filler.push(header.list_item(key, value)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::cell::RefCell;
+
+    use vaultdb_kv::backup::encode_record;
+    use vaultdb_kv::ListQuery;
+
+    use super::*;
+
+    /// The revision of a key is its index plus one.
+    type Store = Vec<(Vec<u8>, Vec<u8>)>;
+
+    /// Returns the page, and the number of values in each batch.
+    fn page(store: &Store, request: &PageRequest, apart_from_bytes: usize) -> (Page, Vec<usize>) {
+        let scan = |bounds: KeyBounds, _, visit: VisitRecord<'_>| {
+            for (revision, (key, value)) in (1..).zip(store).filter(|(_, (key, _))| bounds.contains(key)) {
+                let value = match value.len() >= apart_from_bytes {
+                    true => Content::Apart { bytes: value.len() as u32 },
+                    false => Content::Inline(&value[..]),
+                };
+                if !visit(key, Header::plain(revision), value)? {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        let batches = RefCell::new(Vec::new());
+        let load = |positions: &[Position]| {
+            batches.borrow_mut().push(positions.len());
+            Ok(Vec::from_iter(positions.iter().map(|position| &store[position.revision as usize - 1].1)))
+        };
+        let page = fill_page(request, scan, load).unwrap();
+        (page, batches.into_inner())
+    }
+
+    fn request(query: ListQuery, items_max: usize, bytes_max: usize) -> PageRequest {
+        PageRequest { query, after: None, items_max, bytes_max, encode: encode_record }
+    }
+
+    #[test]
+    fn a_page_does_not_depend_on_where_its_values_are_stored() {
+        for seed in 0..1_000_usize {
+            let store = Store::from_iter((0..40).map(|number| {
+                let key = format!("{}{}{number:02}", number / 4, ["-", "/"][number / 2 % 2]);
+                (key.into_bytes(), vec![number as u8; (seed + 1) * (number + 3) % 19])
+            }));
+            let separator = (seed % 2 == 0).then(|| "/".into());
+            let query = ListQuery { separator, keys_only: seed % 5 == 0, ..ListQuery::default() };
+            let request = request(query, seed % 47 + 1, seed * 7 % 701);
+            assert_eq!(page(&store, &request, 10).0, page(&store, &request, usize::MAX).0, "{request:?}");
+        }
+    }
+
+    #[test]
+    fn omitted_values_are_named_and_not_loaded() {
+        let store = Store::from_iter([5, 50, 6, 60, 70].map(|bytes| (vec![bytes], vec![0; bytes.into()])));
+        let query = ListQuery { omits_blobs: true, ..ListQuery::default() };
+        let (page, batches) = page(&store, &request(query, 4, usize::MAX), 10);
+        let omitted = Vec::from_iter(page.blobs.iter().map(|blob| (blob.item, blob.id.revision, blob.bytes)));
+        assert_eq!(omitted, [(1, 2, 50), (3, 4, 60)]);
+        assert!(batches.is_empty());
+    }
+
+    #[test]
+    fn values_are_loaded_together_and_at_most_one_is_wasted() {
+        let store = Store::from_iter((0..200).map(|number| (vec![number], vec![number; 9_999])));
+        let batches =
+            |items_max, bytes_max| page(&store, &request(ListQuery::default(), items_max, bytes_max), 0).1;
+        assert_eq!(batches(7, usize::MAX), [8]);
+        assert_eq!(batches(usize::MAX, 50_000), [6]);
+        assert_eq!(batches(usize::MAX, usize::MAX), [105, 95]);
+    }
+}
