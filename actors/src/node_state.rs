@@ -13,7 +13,6 @@ use vaultdb_kv::{Consistency, Health, ReadError};
 use vaultdb_storage::StateMachine;
 
 use crate::acknowledged::Acknowledged;
-use crate::api::backup::BACKUP_PIPELINES_MAX;
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
@@ -34,6 +33,8 @@ use crate::store::listings::Listings;
 
 /// Requests with an unknown access token that may wait for the leader at once.
 const TOKEN_LOOKUPS_MAX: usize = 1_024;
+/// The backups of a node that run as pipelines: one for the archive, and one for an operator.
+const BACKUP_PIPELINES_MAX: usize = 2;
 /// Reads of the history that may run on the blocking pool at once.
 const HISTORY_READS_MAX: usize = 16;
 /// Longest wait for the history of a new cluster, which begins when all its founders run.

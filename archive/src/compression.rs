@@ -28,7 +28,7 @@ pub(crate) struct Compression {
 }
 
 impl Compression {
-    /// Returns the frames that are done. Each follows when the next one is full.
+    /// Returns compressed frames. The newest full frame is still being compressed, so a later call returns that one.
     pub async fn push(&mut self, mut plain: Bytes) -> Vec<Bytes> {
         let mut frames = Vec::new();
         while !plain.is_empty() {
@@ -47,7 +47,7 @@ impl Compression {
         previous.into_iter().chain(last).collect()
     }
 
-    /// Returns the previous frame.
+    /// Starts to compress the unwritten bytes, once the previous frame is done. Returns that frame.
     async fn start_frame(&mut self) -> Option<Bytes> {
         let previous = self.wait_for_frame().await;
         let plain = std::mem::take(&mut self.unwritten);

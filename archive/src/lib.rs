@@ -30,5 +30,7 @@ pub use error::ArchiveError;
 pub use line::{cluster_of, line_of};
 pub use object::{Kind, Object};
 pub use segment::{Changes, SegmentEncoder, SegmentReader};
-pub use store::{estimate_bytes, Access, Archive, Location, ObjectReader, ObjectWriter, RetryPolicy};
+pub use store::{
+    estimate_bytes, wait_for_discards, Access, Archive, Location, ObjectReader, ObjectWriter, RetryPolicy,
+};
 pub use upload::{upload, UploadOptions};

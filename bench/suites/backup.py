@@ -196,7 +196,7 @@ def main() -> None:
     args = arguments.parse_all()
     lines = [*machine.describe(args.data), systems.describe(args), f"- medians of {args.rounds} alternating rounds; values are random"]
     head = ["", "command", "node", "s", "speed / etcd", "speed / other", "MB", "peak memory of the command, MiB"]
-    flat = {}
+    flat: dict[tuple[str, ...], list[Report]] = {}
     for name in args.shapes:
         shape = SHAPES[name]
         results = measure(args, shape)

@@ -82,7 +82,7 @@ impl Stores {
         let applied = store.applied().log_id;
         check_reach(&*log, applied)?;
         fit_log(&*log, applied).map_err(StorageError::io("cannot continue the log after the state"))?;
-        renew_snapshot(&*log, &store)?;
+        cover_purged_log(&*log, &store)?;
         Ok(Stores { log, store })
     }
 }
@@ -149,7 +149,7 @@ pub(crate) fn fit_log(log: &dyn LogStore<LogPayload>, applied: Option<LogId>) ->
 ///
 /// The new one has no files either, because their checksums would make the start read the whole store. It gets them once the log has
 /// grown, or a member needs them.
-fn renew_snapshot(log: &dyn LogStore<LogPayload>, store: &StateMachine) -> Result<(), StorageError> {
+fn cover_purged_log(log: &dyn LogStore<LogPayload>, store: &StateMachine) -> Result<(), StorageError> {
     let reaches = store.current_snapshot().and_then(|snapshot| snapshot.meta().applied.log_id);
     if reaches < log.bounds().purged {
         store.snapshot_without_files()?;

@@ -32,8 +32,6 @@ use crate::handle::WorkerHandle;
 use crate::store::blocking::{as_bulk_work, read_disk};
 use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED};
 
-/// The backups of a node that run as pipelines: one for the archive, and one for an operator.
-pub(crate) const BACKUP_PIPELINES_MAX: usize = 2;
 /// A page changes its thread several times, and the disk reads only the values of one page at once. Both favor large pages.
 const PIPELINE_PAGE_BYTES: usize = 1 << 20;
 
@@ -176,7 +174,9 @@ impl Backup {
 pub struct BlobReader(Arc<StreamedListing>);
 
 impl BlobReader {
-    /// Blocks, also to yield to writes. The state expires unless this is called regularly, if need be without any ID.
+    /// Blocks while it reads, and while it yields to writes.
+    ///
+    /// The state expires like an idle listing. Each call keeps it, so a caller that needs no values for a while passes no IDs.
     pub fn read(&self, ids: &[BlobId]) -> io::Result<Vec<Value>> {
         let listing = self.0.resume()?;
         if ids.is_empty() {
@@ -206,8 +206,7 @@ impl Pipeline {
 
     fn stage<T: 'static>(&self, items: impl Stream<Item = T> + 'static) -> LocalBoxStream<'static, T> {
         let Some(permit) = self.0.clone() else { return items.boxed_local() };
-        // The closure keeps the permit for as long as an item may wait in the stage.
-        run_ahead(items).inspect(move |_| _ = &permit).boxed_local()
+        run_ahead(items, permit).boxed_local()
     }
 }
 

@@ -11,8 +11,12 @@ use crate::fairness::Flow;
 
 /// Produces the next item on a task of its own, while the caller works on the current one.
 ///
-/// At most one item is ahead. The task ends when the returned stream is dropped.
-pub(crate) fn run_ahead<T: 'static>(items: impl Stream<Item = T> + 'static) -> impl Stream<Item = T> {
+/// At most one item is ahead. The task ends when the returned stream is dropped. `permit` stands for the memory of that item,
+/// and is released then, too.
+pub(crate) fn run_ahead<T: 'static>(
+    items: impl Stream<Item = T> + 'static,
+    permit: impl Sized,
+) -> impl Stream<Item = T> {
     let (sender, mut receiver) = channel(1);
     spawn_local(Flow::current().run(async move {
         let produce = async {
@@ -25,7 +29,10 @@ pub(crate) fn run_ahead<T: 'static>(items: impl Stream<Item = T> + 'static) -> i
         };
         select(pin!(produce), pin!(sender.closed())).await;
     }));
-    poll_fn(move |context| receiver.poll_recv(context))
+    poll_fn(move |context| {
+        let _permit = &permit;
+        receiver.poll_recv(context)
+    })
 }
 
 #[cfg(test)]
@@ -48,7 +55,8 @@ mod tests {
     async fn one_item_is_produced_ahead_until_the_stream_is_dropped() {
         let produced = Rc::new(Cell::new(0));
         let counter = produced.clone();
-        let mut items = run_ahead(iter(1..=3).chain(pending()).inspect(move |number| counter.set(*number)));
+        let mut items =
+            run_ahead(iter(1..=3).chain(pending()).inspect(move |number| counter.set(*number)), ());
         for number in 1..=3 {
             let_other_tasks_run().await;
             assert_eq!(produced.get(), number);

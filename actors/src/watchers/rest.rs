@@ -14,7 +14,7 @@ const SKIPPED_RESTS: u32 = 31;
 #[derive(Default)]
 pub(super) struct Rests {
     /// Whether the next wake directly follows a rest.
-    has_rested: bool,
+    follows_rest: bool,
     skips_left: u32,
 }
 
@@ -23,20 +23,21 @@ impl Rests {
     pub(super) fn after_wake(&mut self, revisions: usize, cost: Duration) -> Duration {
         if revisions > 1 {
             self.skips_left = 0;
-        } else if self.has_rested {
+        } else if self.follows_rest {
             self.skips_left = SKIPPED_RESTS;
         }
-        self.has_rested = self.skips_left == 0;
-        if self.has_rested {
-            return DUTY_CYCLE.pause_after(cost);
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
+            self.follows_rest = false;
+            return Duration::ZERO;
         }
-        self.skips_left -= 1;
-        Duration::ZERO
+        self.follows_rest = true;
+        DUTY_CYCLE.pause_after(cost)
     }
 
     /// No event is waiting. If a rest has just ended, it has delayed nothing.
     pub(super) fn note_idle(&mut self) {
-        self.has_rested = false;
+        self.follows_rest = false;
     }
 }
 

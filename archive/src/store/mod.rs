@@ -21,4 +21,4 @@ pub use archive::Archive;
 pub use location::{Access, Location};
 pub use reader::ObjectReader;
 pub use transport::RetryPolicy;
-pub use writer::{estimate_bytes, ObjectWriter};
+pub use writer::{estimate_bytes, wait_for_discards, ObjectWriter};

@@ -9,6 +9,7 @@ use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, ObjectStoreExt, PutMode, PutPayload};
 use tokio::runtime::Handle;
+use tokio::sync::RwLock;
 use tokio::task::{spawn_blocking, JoinSet};
 use tokio::time::timeout;
 use vaultdb_kv::version;
@@ -32,6 +33,9 @@ const ESTIMATE_MARGIN: u64 = 2;
 /// Lengths, revisions, version and lease of a key in a backup, rounded up.
 const RECORD_OVERHEAD_BYTES: u64 = 40;
 
+/// Each task that discards the parts of an object holds a read lock.
+static DISCARDS: RwLock<()> = RwLock::const_new(());
+
 pub struct ObjectWriter {
     compression: Option<Compression>,
     encryption: Encryption,
@@ -45,7 +49,7 @@ struct Upload {
     unsent: VecDeque<Bytes>,
     unsent_bytes: u64,
     multipart: Option<Box<dyn MultipartUpload>>,
-    /// Has the task that sends the last part. A set ends its tasks when it is dropped.
+    /// Has the task that sends the previous part. A set ends its tasks when it is dropped.
     sending: JoinSet<Result<(), ArchiveError>>,
     parts: u64,
     part_bytes: u64,
@@ -199,7 +203,9 @@ impl Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         if let (Some(mut multipart), Ok(runtime)) = (self.multipart.take(), Handle::try_current()) {
+            let discarding = DISCARDS.try_read();
             runtime.spawn(async move {
+                let _discarding = discarding;
                 // If this fails, too, the parts stay until the bucket's lifecycle rule removes them.
                 drop(timeout(STEP_TIMEOUT, multipart.abort()).await);
                 // Closing a file may wait for its disk.
@@ -207,6 +213,11 @@ impl Drop for Upload {
             });
         }
     }
+}
+
+/// Waits until the parts of all dropped writers are discarded. A command calls this before it exits, which would end those tasks.
+pub async fn wait_for_discards() {
+    drop(DISCARDS.write().await);
 }
 
 /// For a directory, object_store creates the file on the thread that asks, unlike in its other calls.

@@ -63,7 +63,7 @@ impl Changes {
         self.sorter.add(&self.encoded, &[])
     }
 
-    /// Returns the size of the temporary file.
+    /// Returns the size of all entries so far.
     pub(crate) fn bytes(&self) -> u64 {
         self.sorter.bytes()
     }

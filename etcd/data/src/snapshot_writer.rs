@@ -6,7 +6,7 @@ use std::path::Path;
 
 use prost::Message;
 use vaultdb_kv::backup::{decode_records, BackupHeader, Piece, Record};
-use vaultdb_kv::{LeaseId, OmittedBlob, Page, Revision, Ttl, Versioned};
+use vaultdb_kv::{BlobId, LeaseId, OmittedBlob, Page, Revision, Ttl, Versioned};
 
 use crate::auth::Auth;
 use crate::bbolt::{write_file, Builder};
@@ -111,13 +111,16 @@ impl SnapshotWriter {
         self.changes.bytes() + self.keys * ELEMENT_EXTRA_BYTES
     }
 
-    /// Writes the snapshot and then its SHA-256. The caller must have added the whole backup.
+    /// Writes the snapshot and then its SHA-256. The caller must have added all pieces of the backup, and no page.
     ///
     /// # Errors
     /// If the temporary file or `out` fails.
     pub fn finish(self, out: impl Write + Send) -> Result<Written> {
-        // Only pages leave values out.
-        self.finish_with(out, &|_| Ok(Vec::new()))
+        let read_no_blobs = |ids: &[BlobId]| {
+            assert!(ids.is_empty(), "the pieces of a backup have all their values");
+            Ok(Vec::new())
+        };
+        self.finish_with(out, &read_no_blobs)
     }
 
     /// Like [`SnapshotWriter::finish`], after pages were added.

@@ -203,6 +203,8 @@ fn lengths(mut head: &[u8]) -> (usize, usize) {
 }
 
 fn failed_in(dir: &Path, error: &io::Error) -> io::Error {
+    // A node names its data directory by a descriptor, which would tell the user nothing.
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.into());
     let text = format!("cannot sort the keys in a temporary file in {}: {error}", dir.display());
     io::Error::new(error.kind(), text)
 }

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use tokio::time::timeout;
 use vaultdb_archive::read::{list_clusters, verify, ArchivedCluster, RestoreError, Saved, Saving, Target};
-use vaultdb_archive::{Access, Archive, ArchiveError, Identities, Location, Recipients};
+use vaultdb_archive::{wait_for_discards, Access, Archive, ArchiveError, Identities, Location, Recipients};
 
 use super::download::Nodes;
 use super::file::describe;
@@ -15,6 +16,7 @@ use crate::failure::Failure;
 /// A node may end a download that is not read for this long.
 const STALL: Duration = Duration::from_secs(5);
 const DOWNLOADS_MAX: u32 = 3;
+const DISCARD_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// An archive, or one of its clusters.
 #[derive(Debug)]
@@ -34,6 +36,18 @@ impl Selection {
 }
 
 pub async fn save(
+    location: Location,
+    access: Access,
+    recipients: Recipients,
+    nodes: &Nodes,
+) -> Result<(), Failure> {
+    let saved = upload(location, access, recipients, nodes).await;
+    // If the store does not respond, the parts of a failed upload have to stay.
+    let _ = timeout(DISCARD_WAIT_MAX, wait_for_discards()).await;
+    saved
+}
+
+async fn upload(
     location: Location,
     access: Access,
     recipients: Recipients,

@@ -60,22 +60,22 @@ impl Nodes {
         let (sender, pieces) = sync_channel(WAITING_PIECES_MAX);
         thread::scope(|scope| {
             let reader = scope.spawn(|| read(Downloaded { pieces, current: Bytes::new() }));
-            let mut has_reader_ended = false;
+            let mut has_reader_failed = false;
             let downloaded = block_on(self.download(async |piece| {
-                has_reader_ended = sender.send(piece.clone()).is_err();
-                if has_reader_ended {
-                    return Err(Failure::other("the node has sent more than the backup"));
+                // The reader reads to the end, so it stops early only if it fails.
+                has_reader_failed = sender.send(piece.clone()).is_err();
+                if has_reader_failed {
+                    return Err(Failure::other("the backup cannot be read"));
                 }
                 write(&piece)
             }));
             drop(sender);
             let result = reader.join().expect("reading a backup does not panic");
-            match (downloaded, result) {
-                (Err(_), Err(cause)) if has_reader_ended => Err(cause),
-                // The reader can only tell that the backup is truncated, and not why.
-                (Err(cause), _) => Err(cause),
-                (Ok(()), result) => result,
+            if has_reader_failed && result.is_err() {
+                return result;
             }
+            // After a failed download, the reader can only tell that the backup is truncated, and not why.
+            downloaded.and(result)
         })
     }
 

@@ -23,7 +23,8 @@ pub(super) fn save_as<T>(
     write: impl FnOnce(&Path, &mut SyncedFile<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut partial = file.as_os_str().to_owned();
-    partial.push(format!(".partial-{}", std::process::id()));
+    // A process ID would repeat in containers, where a killed command may have left its file.
+    partial.push(format!(".partial-{:016x}", fastrand::u64(..)));
     let partial = PathBuf::from(partial);
     let out = File::create_new(&partial).map_err(failed_at(&partial))?;
     let saved = write_durably(&partial, &out, write).and_then(|written| {
@@ -32,7 +33,7 @@ pub(super) fn save_as<T>(
         Ok(written)
     });
     if saved.is_err() {
-        // The partial file may have been renamed.
+        // The removal fails if the file has already been renamed. The first error is the one to report.
         let _ = fs::remove_file(&partial);
     }
     saved

@@ -38,7 +38,7 @@ pub(super) fn fill_page<V: AsRef<[u8]>>(
                 }
                 stored => stored,
             };
-            // A record with its value waits only if one before it does.
+            // A record that has its value joins the batch only to keep its place behind the records in there.
             if let (Content::Inline(value), true) = (value, batch.records.is_empty()) {
                 return Ok(filler.push(header.list_item(key, value)));
             }

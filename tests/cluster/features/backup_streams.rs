@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
+use std::iter::repeat_with;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
@@ -61,9 +62,13 @@ fn save_from_server(file: &Path, format: &str, body: &[u8], announced_bytes: usi
 #[test]
 fn a_bad_download_leaves_the_previous_file_alone() {
     let cluster = Cluster::start(1);
-    // The backup is larger than all buffers between the stages of the command.
+    // The backup is larger than all buffers between the stages of the command, and than one part of an upload when it is compressed.
     for number in 0..24 {
-        cluster.must_put(0, &format!("key{number:02}"), &"v".repeat(1_000_000));
+        cluster.must_put(
+            0,
+            &format!("key{number:02}"),
+            &String::from_iter(repeat_with(fastrand::alphanumeric).take(1_000_000)),
+        );
     }
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("saved");
@@ -85,4 +90,12 @@ fn a_bad_download_leaves_the_previous_file_alone() {
         assert!(fs::read(&file).unwrap() == good);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no partial file is left");
     }
+
+    let archive = tempfile::tempdir().unwrap();
+    save_from_server(archive.path(), "vaultdb", &good[..good.len() - 1], good.len(), &["127.0.0.1"]);
+    assert_eq!(
+        succeeds(Command::new("find").arg(archive.path()).args(["-type", "f"])),
+        b"",
+        "no part is left"
+    );
 }
