@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use vaultdb_kv::DutyCycle;
 
-const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 16, pause_max: Duration::from_millis(40) };
-/// Only a rest shows whether the writer still waits. One in so many wakes costs such a writer about a tenth of its rate.
-const SKIPPED_RESTS: u32 = 31;
+const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 32, pause_max: Duration::from_millis(40) };
+/// Only a rest shows whether the writer still waits. One in so many wakes costs such a writer about 5 % of its rate.
+const SKIPPED_RESTS: u32 = 63;
 
 #[derive(Default)]
 pub(super) struct Rests {
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn a_rest_follows_the_cost_of_the_wake_up_to_a_limit() {
         let rest_ms = |cost| Rests::default().after_wake(5, cost).as_millis();
-        assert_eq!([COST / 8, COST, COST * 100].map(rest_ms), [2, 16, 40]);
+        assert_eq!([COST / 8, COST, COST * 100].map(rest_ms), [4, 32, 40]);
     }
 
     #[test]
