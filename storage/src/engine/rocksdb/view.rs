@@ -14,8 +14,8 @@ use crate::types::LogId;
 
 /// A range has up to some thousand records, so little is lost if its keys outside of an edge turn out to be more than these.
 const OUTSIDE_RECORDS_MAX: usize = 128;
-/// The values of a listing would push the indexes of the files out of the block cache, although each further value needs those.
-/// RocksDB caches either all blocks of a read or none. So only a few reads fill the cache, which is enough to bring the indexes in.
+/// The values of a listing would flood the block cache, but each of them needs the indexes of the files in there. RocksDB caches either
+/// all blocks of a read or none. So only a few reads fill the cache, which is enough to bring the indexes in.
 const READS_PER_CACHED_READ: usize = 8;
 
 pub(crate) struct RocksView<'e> {
