@@ -19,7 +19,7 @@ use vaultdb_kv::{
     Consistency, Freshness, Key, NodeMode, Page, PageRequest, Principal, ReadError, Refusal, Revision, Value,
     Write, WriteError,
 };
-use vaultdb_storage::{EntryFate, LogId, Lookup};
+use vaultdb_storage::{CommitStatus, LogId, Lookup};
 
 use crate::events::EventRing;
 use crate::fairness::cost::{self, KEY_COST};
@@ -37,7 +37,9 @@ use crate::runtime::mailbox::{Mailbox, NoActor};
 use crate::source::barrier::Barrier;
 use crate::status::{HealthReport, NodeStatus};
 use crate::store::listings::{Listing, Listings};
-use crate::store::{read_answer, read_memory, Freshen, ReadAnswer, ReadKey, Scan, ScanFrom, StoreActor};
+use crate::store::{
+    read_answer, read_memory, AwaitReadBarrier, ReadAnswer, ReadKey, Scan, ScanFrom, StoreActor,
+};
 use crate::watchers::Watchers;
 
 /// A read whose actor failed is repeated once. Not more often, because the read itself may be the cause.
@@ -135,7 +137,7 @@ impl WorkerHandle {
     }
 
     /// Like [`WorkerHandle::submit`], but returns the position of the command in the log once it is durable on the
-    /// leader. It can still be lost: [`WorkerHandle::fate`] tells. Only the port checks the rights, because nothing may refuse it after the answer.
+    /// leader. It can still be lost: [`WorkerHandle::commit_status`] tells. Only the port checks the rights, because nothing may refuse it after the answer.
     /// For the same reason, a write under a quota waits for the majority.
     ///
     /// # Errors
@@ -182,13 +184,17 @@ impl WorkerHandle {
         Ok(answer)
     }
 
-    /// Like [`WorkerHandle::read_barrier`], but shares the question to the leader with the reads of this worker.
-    pub async fn freshen_store(&self, freshness: Freshness, deadline: Instant) -> Result<(), ReadError> {
+    /// Waits until the store is as fresh as `freshness` demands. The reads of this worker share one request to the leader.
+    pub async fn shared_read_barrier(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
         if self.state.barrier().is_some_and(|barrier| barrier.is_fresh(&freshness)) {
             return Ok(());
         }
         let _timer = self.state.time_read(freshness.consistency);
-        self.ask_store(freshness, deadline, |reply| Freshen { freshness, deadline, reply }).await
+        self.ask_store(freshness, deadline, |reply| AwaitReadBarrier { freshness, deadline, reply }).await
     }
 
     async fn ask_store<M, T>(
@@ -282,20 +288,20 @@ impl WorkerHandle {
     }
 
     /// Whether a log entry was committed or lost, and the revision of the state that proves it.
-    pub async fn fate(
+    pub async fn commit_status(
         &self,
         entry: LogId,
         freshness: Freshness,
         deadline: Instant,
-    ) -> Result<(EntryFate, Revision), ReadError> {
-        let revision = self.freshen_locally(freshness, deadline).await?;
+    ) -> Result<(CommitStatus, Revision), ReadError> {
+        let revision = self.local_read_barrier(freshness, deadline).await?;
         let replica = self.state.replica().ok_or(ReadError::Unavailable)?;
-        Ok((replica.fate(entry), revision))
+        Ok((replica.commit_status(entry), revision))
     }
 
     /// Waits until the local keys are as fresh as wanted, and returns their revision. A following cluster may have to ask its source.
     pub async fn read_barrier(&self, freshness: Freshness, deadline: Instant) -> Result<Revision, ReadError> {
-        self.freshen_locally(freshness, deadline).await?;
+        self.local_read_barrier(freshness, deadline).await?;
         let barrier = self.state.barrier().ok_or(ReadError::Unavailable)?;
         barrier.wait_for_source(&freshness, deadline).await?;
         Ok(barrier.replica.store().revision())
@@ -314,7 +320,7 @@ impl WorkerHandle {
     }
 
     /// Like [`WorkerHandle::read_barrier`], for what must work without the source of a following cluster: tokens, members, probes, backups.
-    pub async fn freshen_locally(
+    pub async fn local_read_barrier(
         &self,
         freshness: Freshness,
         deadline: Instant,

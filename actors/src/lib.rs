@@ -13,7 +13,7 @@
 mod acknowledged;
 mod announcements;
 mod api;
-mod cadence;
+mod batch_scheduler;
 mod cluster_settings;
 mod connection_limit;
 mod continuous_backup;
@@ -92,6 +92,6 @@ pub use vaultdb_consensus::api::{
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
 pub use vaultdb_consensus::{IntegrityStatus, Site, SplitBrainStatus, ZoneStatus};
 pub use vaultdb_storage::{
-    CacheStats, ChangeFilter, EntryFate, History, LogId, Lookup, Measure, ReadFailure, RevisionSummary,
+    CacheStats, ChangeFilter, CommitStatus, History, LogId, Lookup, Measure, ReadFailure, RevisionSummary,
     StoreStats, UnsafeTime, UsagePart, UsageReport, UsageRequest, USAGE_SCAN_BYTES,
 };

@@ -28,7 +28,7 @@ pub const CLOCK_JUMPS: u32 = 3;
 /// have hashed memberships in another encoding, each as far as it had applied the log.
 pub const HASH_RESTART: u32 = 3;
 /// The first version in which large values are stored apart from their keys. Snapshots carry that layout to other nodes.
-pub const VALUES_APART: u32 = 3;
+pub const BLOBS: u32 = 3;
 /// The first version in which the keys that a transaction deletes do not count against the limits of those that it compares.
 pub const LARGE_DELETES: u32 = 3;
 /// The first version with users and roles.

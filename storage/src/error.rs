@@ -9,7 +9,7 @@ use vaultdb_kv::{ReadError, Refusal, Revision, Versions};
 /// How RocksDB reports a file that does not exist or has an unusable name.
 const MISSING_FILE: [&str; 3] = ["No such file or directory", "Is a directory", "Not a directory"];
 
-/// `Refused` and `Vacant` change nothing and leave the store usable. Every other error on a write is final: nothing is retried, the
+/// `Refused` and `AwaitingSnapshot` change nothing and leave the store usable. Every other error on a write is final: nothing is retried, the
 /// store answers [`StorageError::Poisoned`] from then on, and the process must restart.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -31,7 +31,7 @@ pub enum StorageError {
     #[error("refused: {reason}")]
     Refused { reason: String },
     #[error("this node has removed its outdated data to make room for a snapshot")]
-    Vacant,
+    AwaitingSnapshot,
 }
 
 /// Why a read has no result.
@@ -71,7 +71,7 @@ impl From<ReadFailure> for ReadError {
         match failure {
             ReadFailure::Refused(refusal) => refusal.into(),
             ReadFailure::TimedOut => ReadError::TimedOut,
-            ReadFailure::Storage(StorageError::Vacant) => ReadError::Unavailable,
+            ReadFailure::Storage(StorageError::AwaitingSnapshot) => ReadError::Unavailable,
             other => ReadError::Store { reason: other.to_string() },
         }
     }
@@ -171,7 +171,7 @@ impl From<StorageError> for io::Error {
             StorageError::Corrupt { .. } => io::ErrorKind::InvalidData,
             StorageError::UnknownFormat { .. } => io::ErrorKind::Unsupported,
             StorageError::Refused { .. } => io::ErrorKind::InvalidInput,
-            StorageError::Rocks(_) | StorageError::Poisoned { .. } | StorageError::Vacant => {
+            StorageError::Rocks(_) | StorageError::Poisoned { .. } | StorageError::AwaitingSnapshot => {
                 io::ErrorKind::Other
             }
         };

@@ -57,7 +57,7 @@ pub use state::idempotency::IdempotencyLimits;
 pub use state::leases::{Leases, LeasesGuard};
 pub use state::size::Size;
 pub use state::state_hash::{Checkpoint, StateHash};
-pub use state::term_history::EntryFate;
+pub use state::term_history::CommitStatus;
 pub use state::timeline::UnsafeTime;
 pub use state_files::StateFiles;
 pub use state_machine::{Cleanup, History, StateMachine, StoreStats, View};

@@ -48,7 +48,7 @@ impl Default for StoreOptions {
 #[derive(Debug, Clone, Copy)]
 pub struct Thresholds {
     /// A value of this size is stored apart from its key.
-    pub apart_bytes_min: usize,
+    pub blob_bytes_min: usize,
     /// A range of keys is split when a scan of it would read more.
     pub range_bytes_max: u64,
     /// An entry that deletes or copies more is written to files instead of memory.
@@ -57,6 +57,6 @@ pub struct Thresholds {
 
 impl Default for Thresholds {
     fn default() -> Self {
-        Self { apart_bytes_min: 256, range_bytes_max: 1 << 20, txn_bytes_max: 4 << 20 }
+        Self { blob_bytes_min: 256, range_bytes_max: 1 << 20, txn_bytes_max: 4 << 20 }
     }
 }

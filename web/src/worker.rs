@@ -118,7 +118,7 @@ impl Call<'_> {
         let params = self.params()?;
         let freshness @ Freshness { consistency, .. } =
             params.freshness(worker.shared.options.read_consistency)?;
-        let revision = worker.node.freshen_locally(freshness, self.deadline(worker, &params)).await;
+        let revision = worker.node.local_read_barrier(freshness, self.deadline(worker, &params)).await;
         Ok((revision.map_err(|error| Problem::from(error).of_read(consistency))?, consistency))
     }
 

@@ -75,7 +75,7 @@ impl Backup {
         let keys =
             PageStream { query: ListQuery::default(), items_max: None, streams_max, encode: encode_record };
         // A standby can be backed up without its source.
-        worker.freshen_locally(freshness, deadline).await?;
+        worker.local_read_barrier(freshness, deadline).await?;
         // The first page is the node's own work. Otherwise it would wait for a scan of every other connection of the same caller.
         let first_page = Flow::default().run(keys.begin(worker, Consistency::Stale.into(), deadline));
         let (listing, first) = first_page.await?;

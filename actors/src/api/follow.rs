@@ -232,7 +232,7 @@ async fn current(
     deadline: Instant,
 ) -> Result<(&Arc<dyn Replica>, Arc<FollowState>), ReadError> {
     let replica = worker.state().replica_with_history(deadline).await?;
-    worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+    worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     Ok((replica, replica.store().follow()))
 }
 

@@ -55,7 +55,7 @@ impl LagCheck {
     pub async fn run(&mut self, worker: &WorkerHandle) -> Result<(), ReadError> {
         let recent = Freshness { max_staleness: Some(STALENESS_MAX), ..Consistency::Stale.into() };
         let outcome =
-            worker.freshen_locally(recent, Instant::now() + STALENESS_CHECK_TIMEOUT).await.map(drop);
+            worker.local_read_barrier(recent, Instant::now() + STALENESS_CHECK_TIMEOUT).await.map(drop);
         let failed_before = std::mem::replace(&mut self.has_failed, outcome.is_err());
         match failed_before || leaderless(worker) >= LEADERLESS_MAX {
             true => outcome,

@@ -87,7 +87,7 @@ pub async fn time_left(
 
 /// A linearizable read.
 pub async fn find(worker: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Lease, ReadError> {
-    worker.freshen_store(Consistency::Linearizable.into(), deadline).await?;
+    worker.shared_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     find_stale(worker, id).ok_or(Refusal::LeaseNotFound.into())
 }
 

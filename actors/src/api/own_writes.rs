@@ -23,6 +23,6 @@ pub async fn await_own_writes(worker: &WorkerHandle, deadline: Instant) {
     if now < give_up {
         let wanted = Freshness { min_revision: Some(revision), ..Consistency::Stale.into() };
         // After a failure, the read returns the older state.
-        drop(Box::pin(worker.freshen_store(wanted, give_up)).await);
+        drop(Box::pin(worker.shared_read_barrier(wanted, give_up)).await);
     }
 }

@@ -118,7 +118,7 @@ pub async fn serves_reads(handle: &WorkerHandle, deadline: Instant) -> Result<()
         }
     };
     tokio::select! {
-        read = handle.freshen_locally(Consistency::Linearizable.into(), deadline) => read.map(drop),
+        read = handle.local_read_barrier(Consistency::Linearizable.into(), deadline) => read.map(drop),
         () = deletes_with_leader => Ok(()),
     }
 }

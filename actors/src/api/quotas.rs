@@ -55,7 +55,7 @@ pub async fn set(
     tokens::require_version(worker.state(), ("quotas", version::QUOTAS), deadline).await?;
     let change = SettingsChange::SetQuota { prefix, quota, now_ms: unix_ms() };
     let applied = replicate(worker, Command::ChangeSettings(change.into()), deadline).await?;
-    let known = worker.freshen_locally(Consistency::Linearizable.into(), deadline).await;
+    let known = worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await;
     known.map_err(|_| WriteError::unknown("the timeout ended before this node had the new quota"))?;
     Ok(applied.revision)
 }

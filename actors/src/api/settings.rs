@@ -61,7 +61,7 @@ pub async fn change(
     tokens::require_version(worker.state(), ("settings of the cluster", version::SETTINGS), deadline).await?;
     let committed =
         worker.submit(Command::ChangeSettings(SettingsChange::Set(values).into()), deadline).await?;
-    let applied = worker.freshen_locally(Consistency::Linearizable.into(), deadline).await;
+    let applied = worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await;
     applied.map_err(|_| WriteError::unknown("the timeout ended before this node had the new settings"))?;
     Ok(committed.applied.revision)
 }

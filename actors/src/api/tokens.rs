@@ -202,7 +202,7 @@ pub fn list(worker: &WorkerHandle) -> Vec<Arc<Token>> {
 /// # Errors
 /// If no leader confirms it by the deadline.
 pub async fn read(worker: &WorkerHandle, deadline: Instant) -> Result<Arc<Tokens>, ReadError> {
-    worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+    worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     Ok(worker.state().replica().ok_or(ReadError::Unavailable)?.tokens())
 }
 

@@ -137,7 +137,7 @@ pub async fn read_history<T: Send + 'static>(
 ) -> Result<T, ReadError> {
     let (state, deadline) = (worker.state(), deadline.into());
     let replica = state.replica_with_history(deadline.at()).await?;
-    worker.freshen_store(freshness, deadline.at()).await?;
+    worker.shared_read_barrier(freshness, deadline.at()).await?;
     blocking::read_history(replica, &state.history_reads, deadline, read).await
 }
 

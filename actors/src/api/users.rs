@@ -26,7 +26,7 @@ pub fn known(worker: &WorkerHandle) -> Arc<Users> {
 /// # Errors
 /// If no leader confirms it by the deadline.
 pub async fn read(worker: &WorkerHandle, deadline: Instant) -> Result<Arc<Users>, ReadError> {
-    worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+    worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     Ok(known(worker))
 }
 

@@ -29,7 +29,7 @@ pub async fn watch(
     let place = watchers.totals.admit()?;
     let replica = worker.state().replica_with_history(deadline).await?.clone();
     if request.start.is_none() {
-        worker.freshen_store(Consistency::Linearizable.into(), deadline).await?;
+        worker.shared_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     }
     let mut table = watchers.table.lock();
     let span = replica.store().history(false)?.span();

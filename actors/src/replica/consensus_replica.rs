@@ -16,7 +16,7 @@ use vaultdb_kv::{
     Revision, Tokens, Value, Versioned,
 };
 use vaultdb_storage::{
-    EntryFate, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats, View as StoreView,
+    CommitStatus, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats, View as StoreView,
 };
 
 use super::interface::{Ack, AdminFuture, Batch, DiskWait, Outcomes, Replica, View};
@@ -107,8 +107,8 @@ impl Replica for ConsensusReplica {
         }
     }
 
-    fn fate(&self, entry: LogId) -> EntryFate {
-        self.store.fate(entry)
+    fn commit_status(&self, entry: LogId) -> CommitStatus {
+        self.store.commit_status(entry)
     }
 
     fn is_fresh(&self, wanted: &Freshness) -> bool {

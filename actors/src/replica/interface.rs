@@ -17,7 +17,7 @@ use vaultdb_kv::{
     AdminError, BlobId, Command, Freshness, Key, Lease, LeaseId, LeaseTime, NodeId, Page, PageRequest,
     ReadError, Revision, Tokens, Value, Versioned,
 };
-use vaultdb_storage::{EntryFate, LogId, Lookup, StateMachine, StoreStats};
+use vaultdb_storage::{CommitStatus, LogId, Lookup, StateMachine, StoreStats};
 
 /// When a write is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub trait Replica: Send + Sync + 'static {
     fn leaderless(&self) -> watch::Receiver<Duration>;
     fn replicate(&self, batch: Batch) -> BoxFuture<'static, Outcomes>;
     /// Whether a log entry was committed or lost, as far as this node has applied the log.
-    fn fate(&self, entry: LogId) -> EntryFate;
+    fn commit_status(&self, entry: LogId) -> CommitStatus;
     /// Whether the local store can be read now.
     fn is_fresh(&self, wanted: &Freshness) -> bool;
     /// Waits until the local store is as fresh as wanted.

@@ -11,7 +11,7 @@ use vaultdb_kv::{failpoint, Command, WriteError};
 
 use super::counters::Counters;
 use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
-use crate::cadence::Cadence;
+use crate::batch_scheduler::BatchScheduler;
 use crate::fairness::FairQueue;
 use crate::options::Options;
 use crate::replica::{Ack, Replica};
@@ -24,7 +24,7 @@ const BATCH_COST_MAX: u64 = 512 * 1024;
 pub(crate) struct Queue {
     pub ack: Ack,
     pub replica: Arc<dyn Replica>,
-    pub cadence: Rc<Cadence>,
+    pub scheduler: Rc<BatchScheduler>,
     options: Options,
     waiting: RefCell<Waiting>,
     /// Writes admitted and not answered yet, whether they wait or were sent.
@@ -43,7 +43,7 @@ impl Queue {
             replica,
             options,
             waiting: RefCell::default(),
-            cadence: Rc::default(),
+            scheduler: Rc::default(),
             pending: Cell::default(),
             pending_bytes: Cell::default(),
             answered: RefCell::default(),
@@ -64,7 +64,7 @@ impl Queue {
             self.pending_bytes.set(self.pending_bytes.get() + queued.write.bytes);
             self.waiting.borrow_mut().push(queued);
         }
-        self.tell_cadence(self.waiting.borrow().len());
+        self.tell_scheduler(self.waiting.borrow().len());
         failpoint::reach("write-queued");
         self.wake_workers();
     }
@@ -130,10 +130,10 @@ impl Queue {
         !self.is_closed.get() && self.waiting.try_borrow().is_ok_and(|waiting| waiting.len() > 0)
     }
 
-    fn tell_cadence(&self, waiting: usize) {
+    fn tell_scheduler(&self, waiting: usize) {
         let is_full =
             waiting >= self.options.batch_commands_max || self.pending_bytes.get() as u64 >= BATCH_COST_MAX;
-        self.cadence.set_waiting(waiting, is_full);
+        self.scheduler.set_waiting(waiting, is_full);
     }
 
     /// Takes the waiting writes, up to the limits of a batch, and marks each as sent. Expired and abandoned writes are
@@ -167,7 +167,7 @@ impl Queue {
                 self.forget(&queued.write);
             }
         }
-        self.tell_cadence(waiting.len());
+        self.tell_scheduler(waiting.len());
         self.wake_workers();
         (batch, commands)
     }

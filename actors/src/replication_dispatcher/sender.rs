@@ -101,7 +101,7 @@ impl Sender {
 async fn run(running: Running) {
     let sender = &running.0;
     while sender.queue.has_work() {
-        sender.queue.cadence.due().await;
+        sender.queue.scheduler.due().await;
         if !sender.must_pause.take() && send_next(sender) {
             continue;
         }
@@ -116,10 +116,10 @@ async fn run(running: Running) {
 fn send_next(sender: &Rc<Sender>) -> bool {
     let leadership = sender.queue.replica.leadership();
     let Some(leader) = &leadership.leader else { return false };
-    let cadence = &sender.queue.cadence;
+    let scheduler = &sender.queue.scheduler;
     if sender.term.replace(leadership.term) != leadership.term {
         // The old leader may still refuse earlier writes, which later ones must not overtake.
-        cadence.forget_latency();
+        scheduler.forget_latency();
         return true;
     }
     let since = Instant::now();
@@ -129,7 +129,7 @@ fn send_next(sender: &Rc<Sender>) -> bool {
     let batch = Batch { commands, ack: sender.queue.ack, leader, since, deadline };
     let bytes = writes.iter().map(|queued| queued.write.cost as usize).sum();
     let sender = sender.clone();
-    cadence.send(writes.len(), bytes, async move {
+    scheduler.send(writes.len(), bytes, async move {
         let outcomes = timeout_at((deadline + BATCH_GRACE).into(), send(&sender, batch)).await;
         let timed_out = |_| vec![Err(ProposeError::Unknown { reason: "timed out".into() }); writes.len()];
         let outcomes = outcomes.unwrap_or_else(timed_out);

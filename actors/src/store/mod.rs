@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use vaultdb_kv::{Consistency, Freshness, Key, Page, PageRequest, ReadError, Revision, Versioned};
 use vaultdb_storage::Lookup;
 
-use crate::cadence::Cadence;
+use crate::batch_scheduler::BatchScheduler;
 use crate::fairness::cost::KEY_COST;
 use crate::fairness::stopwatch::{self, Spent};
 use crate::fairness::{FairSemaphore, Flow};
@@ -77,7 +77,7 @@ pub struct ReadAnswer {
 /// Answered once the local store is as fresh as wanted.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Freshen {
+pub(crate) struct AwaitReadBarrier {
     pub freshness: Freshness,
     pub deadline: Instant,
     pub reply: oneshot::Sender<Result<(), ReadError>>,
@@ -250,10 +250,14 @@ impl Handler<ReadKey> for StoreActor {
     }
 }
 
-impl Handler<Freshen> for StoreActor {
+impl Handler<AwaitReadBarrier> for StoreActor {
     type Result = ();
 
-    fn handle(&mut self, Freshen { freshness, deadline, reply }: Freshen, _: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        AwaitReadBarrier { freshness, deadline, reply }: AwaitReadBarrier,
+        _: &mut Context<Self>,
+    ) {
         self.read_barrier(Waiting::Caller(reply), freshness, deadline);
     }
 }
@@ -324,7 +328,7 @@ struct BatcherState<R> {
     barrier: Barrier,
     level: Consistency,
     next: RefCell<Batch<R>>,
-    cadence: Rc<Cadence>,
+    scheduler: Rc<BatchScheduler>,
     /// Whether a task runs [`BatcherState::send_next`].
     is_sending: Cell<bool>,
 }
@@ -349,7 +353,7 @@ impl<R: WaitingRead> ReadBatcher<R> {
             barrier,
             level,
             next: RefCell::default(),
-            cadence: Rc::default(),
+            scheduler: Rc::default(),
             is_sending: Cell::new(false),
         }))
     }
@@ -361,7 +365,7 @@ impl<R: WaitingRead> ReadBatcher<R> {
         }
         next.reads.push(read);
         next.deadline = next.deadline.max(Some(deadline));
-        self.0.cadence.set_waiting(next.reads.len(), false);
+        self.0.scheduler.set_waiting(next.reads.len(), false);
         if !self.0.is_sending.replace(true) {
             // It runs after the reads that are ready now have joined.
             actix_rt::spawn(self.0.clone().send_next());
@@ -372,13 +376,13 @@ impl<R: WaitingRead> ReadBatcher<R> {
 impl<R: WaitingRead> BatcherState<R> {
     /// Sends one request for the reads that have joined until it is due.
     async fn send_next(self: Rc<Self>) {
-        self.cadence.due().await;
+        self.scheduler.due().await;
         let Batch { mut reads, deadline } = self.next.take();
-        self.cadence.set_waiting(0, false);
+        self.scheduler.set_waiting(0, false);
         self.is_sending.set(false);
         reads.retain(|read| !read.is_abandoned());
         let Some(deadline) = deadline.filter(|_| !reads.is_empty()) else { return };
-        self.cadence.clone().send(reads.len(), 0, async move {
+        self.scheduler.clone().send(reads.len(), 0, async move {
             let fresh = self.barrier.read_barrier(self.level.into(), deadline).await;
             for read in reads {
                 read.finish(&fresh);

@@ -90,7 +90,7 @@ async fn abandoned_reads_end() {
         futures::join!(
             node.worker.read(key("k"), freshness, deadline),
             node.worker.scan(ScanFrom::Now(freshness), two_keys(None), deadline),
-            node.worker.fate(LogId::default(), freshness, deadline),
+            node.worker.commit_status(LogId::default(), freshness, deadline),
         )
     };
     tokio::select! {

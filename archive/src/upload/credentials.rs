@@ -72,7 +72,7 @@ impl Credentials {
         if leads && last.map(|last| last.log_index) > Some(read()?.0.current().log_index) {
             // A deposed leader must not put an older state after its successor's.
             let deadline = Instant::now() + READ_TIMEOUT;
-            target.worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+            target.worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await?;
         }
         let (recent, secret) = read()?;
         let states = Vec::from_iter(recent.states().iter().cloned());

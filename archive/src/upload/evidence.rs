@@ -21,7 +21,7 @@ pub(super) async fn judge(target: &Target, objects: Vec<Object>) -> Result<Vec<V
     if highest > target.worker.revision() {
         // The objects were listed before this, so their revisions are committed if they are this cluster's.
         let deadline = Instant::now() + READ_TIMEOUT;
-        target.worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+        target.worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     }
     let verdicts = target.history(move |history| {
         let judge = |object: &Object| match object.revision > history.span().current {

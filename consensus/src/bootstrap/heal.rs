@@ -9,7 +9,7 @@ use std::sync::Arc;
 use vaultdb_kv::disk::snapshot_cost;
 use vaultdb_kv::{failpoint, unix_ms};
 use vaultdb_storage::{
-    remove, Damage, DamageKind, DiskLog, EntryFate, IntactLog, LogOptions, Snapshot, StateFiles,
+    remove, CommitStatus, Damage, DamageKind, DiskLog, IntactLog, LogOptions, Snapshot, StateFiles,
     StateMachine, StorageError,
 };
 
@@ -200,6 +200,6 @@ fn find_fork(
     log: IntactLog,
 ) -> Result<Option<Damage>, StorageError> {
     stage.install_snapshot(snapshot)?;
-    let lost = log.committed.filter(|committed| stage.fate(*committed) == EntryFate::Lost);
+    let lost = log.committed.filter(|committed| stage.commit_status(*committed) == CommitStatus::Lost);
     Ok(lost.map(|lost| Damage { kind: DamageKind::Fork, reason: fork_at(lost.index) }))
 }

@@ -29,9 +29,9 @@ pub type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 
 const RUN_ENTRIES_MAX: usize = 1024;
 const RUN_BYTES_MAX: usize = 4 * 1024 * 1024;
-const VACANT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Removing the state waits for the entry that is being applied, and for a snapshot that is being built.
-const VACANT_WAIT_MAX: Duration = Duration::from_secs(600);
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub struct StateMachineAdapter {
@@ -69,8 +69,8 @@ impl StateMachineAdapter {
             let store = self.store.clone();
             let work = work.clone();
             match spawn_blocking(move || work(&store)).await.map_err(io::Error::other)? {
-                Err(StorageError::Vacant) if began.elapsed() < VACANT_WAIT_MAX => {
-                    tokio::time::sleep(VACANT_CHECK_INTERVAL).await
+                Err(StorageError::AwaitingSnapshot) if began.elapsed() < SNAPSHOT_WAIT_MAX => {
+                    tokio::time::sleep(SNAPSHOT_CHECK_INTERVAL).await
                 }
                 done => return done.map_err(io::Error::other),
             }
@@ -89,7 +89,9 @@ impl StateMachineAdapter {
         failpoint::panic("apply-panics");
         let answers = match self.store.try_apply(&entries) {
             Ok(Some(answers)) => answers,
-            Ok(None) | Err(StorageError::Vacant) => self.blocking(move |store| store.apply(&entries)).await?,
+            Ok(None) | Err(StorageError::AwaitingSnapshot) => {
+                self.blocking(move |store| store.apply(&entries)).await?
+            }
             Err(error) => return Err(io::Error::other(error)),
         };
         assert_eq!(answers.len(), run.responders.len(), "a client would get the result of another entry");
@@ -151,7 +153,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
         };
         let build = move |store: &StateMachine| match build(store) {
             // The leader's snapshot may take any time to arrive. openraft ignores one that is not newer than its last.
-            Err(StorageError::Vacant) => Ok(Snapshot::empty()),
+            Err(StorageError::AwaitingSnapshot) => Ok(Snapshot::empty()),
             built => built,
         };
         let snapshot = self.blocking(build).await?;
@@ -284,7 +286,7 @@ mod tests {
         store.vacate(9);
         let (log, stages) = (Arc::new(MemLog::<LogPayload>::new()), Arc::new(Stages::new(None)));
         let mut adapter = StateMachineAdapter::new(log, store, stages, Arc::default());
-        let built = tokio::time::timeout(VACANT_WAIT_MAX / 10, adapter.build_snapshot()).await;
+        let built = tokio::time::timeout(SNAPSHOT_WAIT_MAX / 10, adapter.build_snapshot()).await;
         assert_eq!(built.expect("no wait").expect("no error").meta.last_log_id, None);
     }
 }

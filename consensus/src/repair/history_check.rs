@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use vaultdb_kv::failpoint;
 use vaultdb_storage::log::LogStore;
-use vaultdb_storage::{DamageKind, EntryFate, LogId, StateMachine, Vote};
+use vaultdb_storage::{CommitStatus, DamageKind, LogId, StateMachine, Vote};
 
 use crate::log_entry::LogPayload;
 use crate::transport::message::Append;
@@ -47,9 +47,11 @@ impl HistoryCheck {
         if let Some(fork) = self.store.damage().filter(|damage| damage.kind == DamageKind::Fork) {
             return Err(fork.reason);
         }
-        let fates = entries.into_iter().map(|id| (id, self.store.fate(id)));
-        let mut decided = fates.take_while(|(_, fate)| *fate != EntryFate::Pending);
-        let Some((other, _)) = decided.find(|(_, fate)| *fate == EntryFate::Lost) else { return Ok(()) };
+        let statuses = entries.into_iter().map(|id| (id, self.store.commit_status(id)));
+        let mut decided = statuses.take_while(|(_, status)| *status != CommitStatus::Pending);
+        let Some((other, _)) = decided.find(|(_, status)| *status == CommitStatus::Lost) else {
+            return Ok(());
+        };
         // A deposed leader may have entries that were replaced. openraft tells it of the later term.
         if self.log.vote().is_some_and(|own| own.term > leader.term) {
             return Ok(());

@@ -93,7 +93,7 @@ impl Scrubber {
                     let mut status = integrity.0.lock();
                     (status.last_scrub_ms, status.failed_scrub) = (Some(unix_ms()), None);
                 }
-                Ok(Ok(false) | Err(StorageError::Vacant)) => {
+                Ok(Ok(false) | Err(StorageError::AwaitingSnapshot)) => {
                     wait_ms = options.interval_ms.min(FIRST_SCRUB_MS_MAX);
                     continue;
                 }

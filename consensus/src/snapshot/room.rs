@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn the_state_stays_if_the_log_catches_up_while_room_is_made() {
-        assert!(matches!(offer(|_| Some(APPLIED + 1)), Err(StorageError::Vacant)));
+        assert!(matches!(offer(|_| Some(APPLIED + 1)), Err(StorageError::AwaitingSnapshot)));
         let until_released =
             |store: &StateMachine| store.current_snapshot()?.has_files().then_some(APPLIED + 1);
         offer(until_released).expect("the state is there");

@@ -7,19 +7,19 @@ use vaultdb_consensus::api::ProposeError;
 use vaultdb_kit::clusters::{deadline, eventually, set, Cluster};
 use vaultdb_kv::Command;
 use vaultdb_kv::Consistency;
-use vaultdb_storage::{EntryFate, LogId};
+use vaultdb_storage::{CommitStatus, LogId};
 
 async fn accept(cluster: &Cluster, node: usize, command: Arc<Command>) -> Result<LogId, ProposeError> {
     cluster.nodes[node].accept(vec![command], deadline(5_000)).await.pop().unwrap()
 }
 
-/// The fate of an entry, as a linearizable read on a node sees it.
-async fn fate(cluster: &Cluster, node: usize, entry: LogId) -> EntryFate {
+/// The commit status of an entry, as a linearizable read on a node sees it.
+async fn commit_status(cluster: &Cluster, node: usize, entry: LogId) -> CommitStatus {
     cluster.nodes[node].read_barrier(&Consistency::Linearizable.into(), deadline(10_000)).await.unwrap();
-    cluster.nodes[node].store().fate(entry)
+    cluster.nodes[node].store().commit_status(entry)
 }
 
-/// Whichever node gets the write, and whichever is asked for its fate.
+/// Whichever node gets the write, and whichever is asked for its commit status.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accepted_writes_are_committed() {
     let cluster = Cluster::start(3).await;
@@ -37,9 +37,9 @@ async fn accepted_writes_are_committed() {
     for node in 0..3 {
         for id in std::iter::once(id).chain(ids.clone()) {
             eventually("committed", || {
-                let fate = cluster.nodes[node].store().fate(id);
-                assert_ne!(fate, EntryFate::Lost);
-                (fate == EntryFate::Committed).then_some(())
+                let status = cluster.nodes[node].store().commit_status(id);
+                assert_ne!(status, CommitStatus::Lost);
+                (status == CommitStatus::Committed).then_some(())
             })
             .await;
         }
@@ -56,19 +56,19 @@ async fn accepted_writes_of_a_leader_that_is_cut_off_are_lost() {
     let old = cluster.leader().await;
     let kept = accept(&cluster, old, set("k", "kept")).await.unwrap();
     let rest = cluster.others(&[old]);
-    while fate(&cluster, rest[0], kept).await != EntryFate::Committed {}
+    while commit_status(&cluster, rest[0], kept).await != CommitStatus::Committed {}
     cluster.cut(&[old], &rest);
     let lost = accept(&cluster, old, set("k", "lost")).await.unwrap();
-    assert_eq!(cluster.nodes[old].store().fate(lost), EntryFate::Pending);
+    assert_eq!(cluster.nodes[old].store().commit_status(lost), CommitStatus::Pending);
     cluster.put_among(&rest, "other", "new").await;
     for node in &rest {
-        assert_eq!(fate(&cluster, *node, lost).await, EntryFate::Lost, "node {node}");
+        assert_eq!(commit_status(&cluster, *node, lost).await, CommitStatus::Lost, "node {node}");
     }
-    assert_eq!(cluster.nodes[old].store().fate(lost), EntryFate::Pending);
+    assert_eq!(cluster.nodes[old].store().commit_status(lost), CommitStatus::Pending);
     cluster.heal();
     for node in 0..3 {
-        assert_eq!(fate(&cluster, node, lost).await, EntryFate::Lost, "node {node}");
-        assert_eq!(fate(&cluster, node, kept).await, EntryFate::Committed, "node {node}");
+        assert_eq!(commit_status(&cluster, node, lost).await, CommitStatus::Lost, "node {node}");
+        assert_eq!(commit_status(&cluster, node, kept).await, CommitStatus::Committed, "node {node}");
         assert_eq!(cluster.read(node, "k", 10_000).await.unwrap().as_deref(), Some("kept"));
     }
     cluster.stop().await;

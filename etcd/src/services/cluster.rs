@@ -38,7 +38,7 @@ pub(crate) async fn member_list(request: MemberListRequest, call: &Call) -> Resu
     let (worker, node) = (&call.worker, &call.worker.node);
     if request.linearizable {
         let _permit = worker.shared.edge.admission.admit()?;
-        node.freshen_locally(Consistency::Linearizable.into(), call.deadline).await?;
+        node.local_read_barrier(Consistency::Linearizable.into(), call.deadline).await?;
     }
     Ok(reply_with(members(call).await?, call))
 }
@@ -167,7 +167,7 @@ async fn find_member(call: &mut Call, id: NodeId, unknown: Error) -> Result<(Vec
 }
 
 async fn fresh_members(call: &Call) -> Result<Vec<Listed>, Error> {
-    call.worker.node.freshen_locally(Consistency::Linearizable.into(), call.deadline).await?;
+    call.worker.node.local_read_barrier(Consistency::Linearizable.into(), call.deadline).await?;
     members(call).await
 }
 

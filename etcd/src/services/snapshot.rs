@@ -66,7 +66,7 @@ async fn consistency(call: &Call) -> Consistency {
     }
     let now = Instant::now();
     let until = now + QUORUM_WAIT_MAX.min(call.deadline.saturating_duration_since(now) / 2);
-    match call.worker.node.freshen_locally(Consistency::Linearizable.into(), until).await {
+    match call.worker.node.local_read_barrier(Consistency::Linearizable.into(), until).await {
         Err(ReadError::NoLeader) => {
             log::warn!("saving a snapshot without a quorum: it may lack the last writes, so compare the revisions of all members");
             Consistency::Stale

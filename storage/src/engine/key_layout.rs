@@ -92,7 +92,7 @@ pub(crate) const UNUSED: &[u8] = &[0xff];
 /// notices a newer one when it opens the store.
 const FORMAT: u8 = 1;
 const FORMAT_WITH_HEADER: u8 = 2;
-const FORMAT_APART: u8 = 3;
+const FORMAT_BLOB: u8 = 3;
 const EVENT_KEY_BYTES: usize = 2 + 8 + 4;
 const VALUE_KEY_BYTES: usize = 1 + 8 + 4;
 /// Keys up to this length get their prefix on the stack.
@@ -182,8 +182,8 @@ pub(crate) fn encode_record(Record { header, value }: &Record, out: &mut Vec<u8>
             append(header, out);
             out.extend_from_slice(value);
         }
-        Content::Apart { bytes } => {
-            out.push(FORMAT_APART);
+        Content::Blob { bytes } => {
+            out.push(FORMAT_BLOB);
             append(&(header, bytes), out);
         }
     }
@@ -202,8 +202,8 @@ pub(crate) fn split_record(stored: &[u8]) -> Result<(Header, Content<&[u8]>), St
             postcard::take_from_bytes(rest).ok().map(|(header, value)| (header, Content::Inline(value)))
         }
         Some((format, rest)) => {
-            StorageError::check_format("a stored value", *format, FORMAT_APART)?;
-            postcard::from_bytes(rest).ok().map(|(header, bytes)| (header, Content::Apart { bytes }))
+            StorageError::check_format("a stored value", *format, FORMAT_BLOB)?;
+            postcard::from_bytes(rest).ok().map(|(header, bytes)| (header, Content::Blob { bytes }))
         }
         None => None,
     };
@@ -259,7 +259,7 @@ mod tests {
             header: Header { position, created: 4, version: 5, lease: vaultdb_kv::LeaseId::new(9) },
             ..plain.clone()
         };
-        let apart = Record { value: Content::Apart { bytes: 300 }, ..record.clone() };
+        let apart = Record { value: Content::Blob { bytes: 300 }, ..record.clone() };
         assert_eq!(encode(&plain), [1, 130, 2, 0, 130, 2, 1, 0, 1, b'v']);
         assert_eq!(encode(&apart), [1, 130, 2, 3, 4, 5, 2, 1, 18, 172, 2]);
         assert_eq!(value_key(position), [2, 255, 255, 255, 255, 255, 255, 254, 253, 255, 255, 255, 252]);

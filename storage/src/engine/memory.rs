@@ -50,7 +50,7 @@ impl MemoryEngine {
         let State { data, events, leases, staged, metadata, .. } = &*self.state.read();
         let plain = data.iter().map(|(key, Record { header, value })| match value {
             Content::Inline(value) => (key, header.position.revision, value),
-            Content::Apart { .. } => unreachable!("only an engine on disk is given such records"),
+            Content::Blob { .. } => unreachable!("only an engine on disk is given such records"),
         });
         let mut dump = key_layout::encode(&(metadata, plain.collect::<Vec<_>>()));
         let Metadata { tokens, etcd_addresses, history, timeline, follow, settings, .. } = metadata;

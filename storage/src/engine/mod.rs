@@ -22,7 +22,7 @@ pub(crate) enum EngineHandle {
     Disk(Arc<WriteBehindEngine>),
     Memory(Arc<MemoryEngine>),
     /// The engine was removed to make room for a snapshot, which ends at this log index.
-    Vacant(u64),
+    AwaitingSnapshot(u64),
 }
 
 impl EngineHandle {
@@ -30,7 +30,7 @@ impl EngineHandle {
         match self {
             EngineHandle::Disk(engine) => Ok(engine.as_ref()),
             EngineHandle::Memory(engine) => Ok(engine.as_ref()),
-            EngineHandle::Vacant(_) => Err(StorageError::Vacant),
+            EngineHandle::AwaitingSnapshot(_) => Err(StorageError::AwaitingSnapshot),
         }
     }
 }

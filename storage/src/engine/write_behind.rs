@@ -226,7 +226,7 @@ impl Shared {
                 surveyed = Instant::now();
             }
             match written {
-                Ok(()) | Err(StorageError::Vacant) => {}
+                Ok(()) | Err(StorageError::AwaitingSnapshot) => {}
                 Err(error) => {
                     log::error!("cannot write to RocksDB, or survey its keys: {error}");
                     self.failure.get_or_init(|| error.repeated());

@@ -91,7 +91,7 @@ fn scan_replacing(
 /// The position and size of a value that is stored apart, and removed with this event.
 fn replaced_value(event: &Event) -> Option<(Position, u32)> {
     let Previous::Copy(replaced) = &event.previous else { return None };
-    let Record { header, value: Content::Apart { bytes } } = **replaced else { return None };
+    let Record { header, value: Content::Blob { bytes } } = **replaced else { return None };
     Some((header.position, bytes))
 }
 

@@ -168,11 +168,11 @@ impl Reader {
     pub(crate) fn value(&self, header: Header, content: Content<&[u8]>) -> Result<Value, ReadFailure> {
         match content {
             Content::Inline(value) => Ok(Value::copy_from_slice(value)),
-            Content::Apart { .. } => self.value_apart(header.position),
+            Content::Blob { .. } => self.blob_value(header.position),
         }
     }
 
-    pub(crate) fn value_apart(&self, position: Position) -> Result<Value, ReadFailure> {
+    pub(crate) fn blob_value(&self, position: Position) -> Result<Value, ReadFailure> {
         self.engine()?.value(position, self.may_wait)?.ok_or_else(|| self.compacted())
     }
 

@@ -108,7 +108,7 @@ impl Values {
     pub(crate) fn of<'v>(&'v self, record: &'v Record) -> &'v Value {
         match &record.value {
             Content::Inline(value) => value,
-            Content::Apart { .. } => self.get(record.header.position).expect("it is written with its record"),
+            Content::Blob { .. } => self.get(record.header.position).expect("it is written with its record"),
         }
     }
 }

@@ -100,7 +100,7 @@ impl From<&Versioned> for Header {
 pub(crate) enum Content<V = Value> {
     Inline(V),
     /// The value is stored under the position in the header.
-    Apart {
+    Blob {
         bytes: u32,
     },
 }
@@ -110,28 +110,28 @@ impl<V: AsRef<[u8]>> Content<V> {
     pub(crate) fn len(&self) -> usize {
         match self {
             Content::Inline(value) => value.as_ref().len(),
-            Content::Apart { bytes } => *bytes as usize,
+            Content::Blob { bytes } => *bytes as usize,
         }
     }
 
     pub(crate) fn inline_len(&self) -> usize {
         match self {
             Content::Inline(value) => value.as_ref().len(),
-            Content::Apart { .. } => 0,
+            Content::Blob { .. } => 0,
         }
     }
 
     pub(crate) fn borrowed(&self) -> Content<&[u8]> {
         match self {
             Content::Inline(value) => Content::Inline(value.as_ref()),
-            Content::Apart { bytes } => Content::Apart { bytes: *bytes },
+            Content::Blob { bytes } => Content::Blob { bytes: *bytes },
         }
     }
 
     pub(crate) fn copied(&self) -> Content {
         match self {
             Content::Inline(value) => Content::Inline(Bytes::copy_from_slice(value.as_ref())),
-            Content::Apart { bytes } => Content::Apart { bytes: *bytes },
+            Content::Blob { bytes } => Content::Blob { bytes: *bytes },
         }
     }
 }
@@ -159,7 +159,7 @@ struct EncodedRecord<V = Value>(Position, Revision, u64, LeaseAndValue<V>);
 enum LeaseAndValue<V> {
     Inline(V),
     Leased(LeaseId, V),
-    Apart(Option<LeaseId>, u32),
+    Blob(Option<LeaseId>, u32),
 }
 
 /// By reference, because the first clone of a value allocates.
@@ -169,7 +169,7 @@ impl Serialize for Record {
         let rest = match (lease, &self.value) {
             (None, Content::Inline(value)) => LeaseAndValue::Inline(value),
             (Some(id), Content::Inline(value)) => LeaseAndValue::Leased(id, value),
-            (lease, Content::Apart { bytes }) => LeaseAndValue::Apart(lease, *bytes),
+            (lease, Content::Blob { bytes }) => LeaseAndValue::Blob(lease, *bytes),
         };
         EncodedRecord(position, created, version, rest).serialize(serializer)
     }
@@ -180,7 +180,7 @@ impl From<EncodedRecord> for Record {
         let (lease, value) = match rest {
             LeaseAndValue::Inline(value) => (None, Content::Inline(value)),
             LeaseAndValue::Leased(id, value) => (Some(id), Content::Inline(value)),
-            LeaseAndValue::Apart(lease, bytes) => (lease, Content::Apart { bytes }),
+            LeaseAndValue::Blob(lease, bytes) => (lease, Content::Blob { bytes }),
         };
         Self { header: Header { position, created, version, lease }, value }
     }
@@ -191,12 +191,12 @@ impl From<EncodedRecord> for Record {
 pub(crate) struct Stub {
     pub(crate) header: Header,
     pub(crate) value_bytes: u32,
-    pub(crate) is_apart: bool,
+    pub(crate) is_blob: bool,
 }
 
 impl Stub {
     pub(crate) fn new(header: Header, value: Content<&[u8]>) -> Self {
-        Self { header, value_bytes: value.len() as u32, is_apart: matches!(value, Content::Apart { .. }) }
+        Self { header, value_bytes: value.len() as u32, is_blob: matches!(value, Content::Blob { .. }) }
     }
 }
 

@@ -15,7 +15,7 @@ const TERMS_MAX: usize = 10_000;
 
 /// What became of an entry that a leader had in its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EntryFate {
+pub enum CommitStatus {
     /// Not decided, as far as this node has applied.
     Pending,
     Committed,
@@ -49,18 +49,18 @@ impl TermHistory {
         self.first_index.remove(&term);
     }
 
-    /// The fate of `entry` once everything up to `applied` is applied.
-    pub(crate) fn fate(&self, entry: LogId, applied: Option<LogId>) -> EntryFate {
+    /// The commit status of `entry` once everything up to `applied` is applied.
+    pub(crate) fn commit_status(&self, entry: LogId, applied: Option<LogId>) -> CommitStatus {
         let is_applied = applied.is_some_and(|applied| entry.index <= applied.index);
         // The latest term that began at or before the index.
         let term_at_index = self.first_index.iter().rev().find(|(_, first)| **first <= entry.index);
         match term_at_index {
             // Terms never decrease, so no entry of a lower one can follow.
-            Some((term, _)) if *term > entry.term => EntryFate::Lost,
-            Some((term, _)) if is_applied && *term == entry.term => EntryFate::Committed,
-            Some(_) if is_applied => EntryFate::Lost,
-            None if is_applied => EntryFate::Forgotten,
-            Some(_) | None => EntryFate::Pending,
+            Some((term, _)) if *term > entry.term => CommitStatus::Lost,
+            Some((term, _)) if is_applied && *term == entry.term => CommitStatus::Committed,
+            Some(_) if is_applied => CommitStatus::Lost,
+            None if is_applied => CommitStatus::Forgotten,
+            Some(_) | None => CommitStatus::Pending,
         }
     }
 }
@@ -71,7 +71,7 @@ mod tests {
 
     /// Compares with the definition for every short log of non-decreasing terms.
     #[test]
-    fn fate_follows_the_definition() {
+    fn commit_status_follows_the_definition() {
         for code in 0..4u32.pow(6) {
             let mut terms: Vec<u64> = (0..6).map(|i| u64::from(code / 4u32.pow(i) % 4)).collect();
             terms.sort_unstable();
@@ -86,17 +86,23 @@ mod tests {
                 for index in 10..20 {
                     let at = |index: u64| terms.get(index as usize - 10).copied();
                     let expected = match at(index) {
-                        Some(committed) if committed == term => EntryFate::Committed,
-                        Some(_) => EntryFate::Lost,
-                        None if terms.iter().any(|later| *later > term) => EntryFate::Lost,
-                        None => EntryFate::Pending,
+                        Some(committed) if committed == term => CommitStatus::Committed,
+                        Some(_) => CommitStatus::Lost,
+                        None if terms.iter().any(|later| *later > term) => CommitStatus::Lost,
+                        None => CommitStatus::Pending,
                     };
-                    let fate = history.fate(LogId { term, index }, Some(applied));
-                    assert_eq!(fate, expected, "{terms:?} {term}-{index}");
+                    let status = history.commit_status(LogId { term, index }, Some(applied));
+                    assert_eq!(status, expected, "{terms:?} {term}-{index}");
                 }
-                assert_eq!(history.fate(LogId { term, index: 9 }, Some(applied)), EntryFate::Forgotten);
+                assert_eq!(
+                    history.commit_status(LogId { term, index: 9 }, Some(applied)),
+                    CommitStatus::Forgotten
+                );
             }
         }
-        assert_eq!(TermHistory::default().fate(LogId { term: 1, index: 1 }, None), EntryFate::Pending);
+        assert_eq!(
+            TermHistory::default().commit_status(LogId { term: 1, index: 1 }, None),
+            CommitStatus::Pending
+        );
     }
 }

@@ -68,7 +68,7 @@ impl Backend {
                 self.make_current(&snapshot)?;
                 Ok(snapshot)
             }
-            (_, EngineHandle::Vacant(_)) => Err(StorageError::Vacant),
+            (_, EngineHandle::AwaitingSnapshot(_)) => Err(StorageError::AwaitingSnapshot),
             (Backend::Disk { .. }, EngineHandle::Memory(_))
             | (Backend::Memory { .. }, EngineHandle::Disk(_)) => {
                 unreachable!("backend and engine are created together")

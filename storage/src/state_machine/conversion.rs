@@ -20,7 +20,7 @@ pub(super) fn step(state: &StoreState) -> Result<bool, StorageError> {
     drop(published);
     let EngineHandle::Disk(engine) = &reader.engine else { return Ok(false) };
     // From that version on, no write leaves a large value in its record. So one pass finds them all.
-    if cluster_version < version::VALUES_APART {
+    if cluster_version < version::BLOBS {
         return Ok(false);
     }
     let db = &engine.rocks().db;
@@ -32,9 +32,9 @@ pub(super) fn step(state: &StoreState) -> Result<bool, StorageError> {
         return conversion::compact(db, progress).map(|()| true);
     }
     let events_from = reader.shared.intact_from.load(Ordering::SeqCst);
-    let apart_bytes_min = state.thresholds.apart_bytes_min;
+    let blob_bytes_min = state.thresholds.blob_bytes_min;
     let plan =
-        || conversion::plan(&engine.write_buffered()?.db, progress.clone(), apart_bytes_min, events_from);
+        || conversion::plan(&engine.write_buffered()?.db, progress.clone(), blob_bytes_min, events_from);
     // Entries do not wait for this first scan, which does all that may take long.
     let step = plan()?;
     if step.converted.is_empty() {

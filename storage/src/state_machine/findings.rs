@@ -43,7 +43,7 @@ impl Findings {
     /// The store fails, unless the operation was refused.
     pub fn note_write_error(&self, error: &StorageError) {
         match error {
-            StorageError::Refused { .. } | StorageError::Vacant => {}
+            StorageError::Refused { .. } | StorageError::AwaitingSnapshot => {}
             _ if error.is_disk_failure() => self.note_damage(DamageKind::Files, error.to_string()),
             StorageError::Corrupt { .. } => self.note_damage(DamageKind::State, error.to_string()),
             StorageError::Poisoned { reason } => self.fail(reason.clone()),

@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn headers_are_current_and_their_memory_is_bounded() {
         let key = |number: u64| number.to_be_bytes().repeat(512);
-        let stub = |revision| Stub { header: Header::plain(revision), value_bytes: 1, is_apart: false };
+        let stub = |revision| Stub { header: Header::plain(revision), value_bytes: 1, is_blob: false };
         let mut table = HeaderTable::new(24 << 20);
         for number in 0..10_000 {
             table.insert(&key(number), stub(number));

@@ -152,7 +152,7 @@ impl KeyState for KeySelection<'_, '_> {
 
     fn count_deleted(&mut self, keys: &KeySet, earlier: &KeyUnion) -> Result<u32, ReadFailure> {
         let before = self.deleted;
-        self.for_each_stub(keys, |selection, key, Stub { value_bytes, is_apart, .. }| {
+        self.for_each_stub(keys, |selection, key, Stub { value_bytes, is_blob, .. }| {
             if selection.limits_deletes {
                 selection.count(key, value_bytes as usize)?;
             }
@@ -163,8 +163,7 @@ impl KeyState for KeySelection<'_, '_> {
                 return Err(Refusal::TooManyKeys.into());
             }
             selection.deleted += 1;
-            selection
-                .copy(DELETE_OVERHEAD_BYTES + key.len() + if is_apart { 0 } else { value_bytes as usize })
+            selection.copy(DELETE_OVERHEAD_BYTES + key.len() + if is_blob { 0 } else { value_bytes as usize })
         })?;
         Ok(self.deleted - before)
     }

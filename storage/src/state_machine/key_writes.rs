@@ -234,7 +234,7 @@ impl<'s> KeyWrites<'s> {
                 record
             }
         };
-        if let Content::Apart { .. } = record.value {
+        if let Content::Blob { .. } = record.value {
             self.overlay.values.set(record.header.position, value.cloned());
         }
         let replaced_bytes = existing_bytes(old);
@@ -295,8 +295,8 @@ impl<'s> KeyWrites<'s> {
         let is_compacted = |old: &Stub| old.header.position.revision <= history.compacted;
         let previous = match old {
             None => Previous::None,
-            Some(Stub { header, value_bytes: bytes, is_apart: true }) => {
-                Previous::Copy(Record { header, value: Content::Apart { bytes } }.into())
+            Some(Stub { header, value_bytes: bytes, is_blob: true }) => {
+                Previous::Copy(Record { header, value: Content::Blob { bytes } }.into())
             }
             Some(old) if !is_compacted(&old) => Previous::At(old.header.position),
             Some(Stub { header, .. }) => match scanned {
@@ -305,7 +305,7 @@ impl<'s> KeyWrites<'s> {
             },
         };
         // The history now keeps a value that it does not count yet. If that was copied, it is part of the event.
-        let kept_bytes = old.filter(|old| old.is_apart && is_compacted(old)).map_or(0, |old| old.value_bytes);
+        let kept_bytes = old.filter(|old| old.is_blob && is_compacted(old)).map_or(0, |old| old.value_bytes);
         let record =
             Record { header: Header { position, created, version, lease }, value: self.content(value) };
         let old_lease =
@@ -322,10 +322,10 @@ impl<'s> KeyWrites<'s> {
     }
 
     pub(super) fn content(&self, value: Option<&Value>) -> Content {
-        let limit = self.thresholds.filter(|_| self.version >= version::VALUES_APART);
+        let limit = self.thresholds.filter(|_| self.version >= version::BLOBS);
         match value {
-            Some(value) if limit.is_some_and(|limit| value.len() >= limit.apart_bytes_min) => {
-                Content::Apart { bytes: value.len() as u32 }
+            Some(value) if limit.is_some_and(|limit| value.len() >= limit.blob_bytes_min) => {
+                Content::Blob { bytes: value.len() as u32 }
             }
             _ => Content::Inline(value.cloned().unwrap_or_default()),
         }

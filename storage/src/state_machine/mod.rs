@@ -56,7 +56,7 @@ use crate::state::changes::Metadata;
 use crate::state::leases::LeasesGuard;
 use crate::state::size::Size;
 use crate::state::state_hash::Checkpoint;
-use crate::state::term_history::EntryFate;
+use crate::state::term_history::CommitStatus;
 use crate::types::{AppliedState, LogId, Lookup, Op, Throttle};
 
 /// Shared as an `Arc`. What an error means for later calls is described at [`StorageError`].
@@ -172,7 +172,7 @@ impl StateMachine {
                 View::on_disk(engine, state)
             }
             EngineHandle::Memory(engine) => Ok(View::in_memory(&engine, state)),
-            EngineHandle::Vacant(_) => Err(StorageError::Vacant),
+            EngineHandle::AwaitingSnapshot(_) => Err(StorageError::AwaitingSnapshot),
         }
     }
 
@@ -240,9 +240,9 @@ impl StateMachine {
     }
 
     /// What became of an entry that a leader had in its log, as far as this node has applied.
-    pub fn fate(&self, entry: LogId) -> EntryFate {
+    pub fn commit_status(&self, entry: LogId) -> CommitStatus {
         let published = self.state.published.read();
-        published.terms.fate(entry, published.applied.log_id)
+        published.terms.commit_status(entry, published.applied.log_id)
     }
 
     /// Recent state hashes, up to the current one, in the order of their indexes.
@@ -265,7 +265,7 @@ impl StateMachine {
     pub fn oldest_write_age(&self) -> Duration {
         match self.state.engine() {
             EngineHandle::Disk(engine) => engine.oldest_write_age(),
-            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Duration::ZERO,
+            EngineHandle::Memory(_) | EngineHandle::AwaitingSnapshot(_) => Duration::ZERO,
         }
     }
 
@@ -286,7 +286,7 @@ impl StateMachine {
         self.state.check()?;
         match self.state.engine() {
             EngineHandle::Disk(engine) => engine.write_buffered()?.wait_for_compactions(timeout),
-            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(()),
+            EngineHandle::Memory(_) | EngineHandle::AwaitingSnapshot(_) => Ok(()),
         }
     }
 
@@ -340,7 +340,7 @@ impl StateMachine {
         };
         let scrubbed = pointer.and_then(|()| match self.state.engine() {
             EngineHandle::Disk(engine) => snapshots.scrub_engine(engine, throttle),
-            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(true),
+            EngineHandle::Memory(_) | EngineHandle::AwaitingSnapshot(_) => Ok(true),
         });
         scrubbed.inspect_err(|error| self.state.findings.note_verification_error(error))
     }
@@ -407,12 +407,12 @@ impl StateMachine {
     pub fn vacatable_bytes(&self) -> Result<u64, StorageError> {
         match self.state.engine() {
             EngineHandle::Disk(engine) => engine.rocks().disk_bytes(),
-            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(0),
+            EngineHandle::Memory(_) | EngineHandle::AwaitingSnapshot(_) => Ok(0),
         }
     }
 
     /// Removes the keys and their history to make room for a snapshot up to this log index. Reads fail with
-    /// [`StorageError::Vacant`] until one is installed. After a crash before that, the store is corrupt.
+    /// [`StorageError::AwaitingSnapshot`] until one is installed. After a crash before that, the store is corrupt.
     pub fn vacate(&self, awaited_index: u64) {
         self.state.vacate(awaited_index, &self.snapshot_lock);
     }

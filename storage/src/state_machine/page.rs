@@ -28,8 +28,8 @@ pub(super) fn fill_page<V: AsRef<[u8]>>(
                 return Ok(true);
             }
             let value = match stored {
-                Content::Apart { .. } if !request.query.needs_value(key) => Content::Inline(&[][..]),
-                Content::Apart { bytes } if request.query.omits_blobs => {
+                Content::Blob { .. } if !request.query.needs_value(key) => Content::Inline(&[][..]),
+                Content::Blob { bytes } if request.query.omits_blobs => {
                     return Ok(filler.push_without_blob(
                         header.list_item(key, &[]),
                         header.position.into(),
@@ -81,7 +81,7 @@ impl Batch {
         if records.is_empty() {
             return Ok(true);
         }
-        let waiting = records.iter().filter(|(_, _, value)| matches!(value, Content::Apart { .. }));
+        let waiting = records.iter().filter(|(_, _, value)| matches!(value, Content::Blob { .. }));
         let positions = Vec::from_iter(waiting.map(|(_, header, _)| header.position));
         let loaded = load(&positions)?;
         let mut loaded = loaded.iter();
@@ -89,7 +89,7 @@ impl Batch {
         for (key, header, value) in &records {
             let value = match value {
                 Content::Inline(value) => value,
-                Content::Apart { .. } => loaded.next().expect("each position has a value").as_ref(),
+                Content::Blob { .. } => loaded.next().expect("each position has a value").as_ref(),
             };
             if !filler.push(header.list_item(key, value)) {
                 return Ok(false);
@@ -114,11 +114,11 @@ mod tests {
     type Store = Vec<(Vec<u8>, Vec<u8>)>;
 
     /// Returns the page, and the number of values in each batch.
-    fn page(store: &Store, request: &PageRequest, apart_from_bytes: usize) -> (Page, Vec<usize>) {
+    fn page(store: &Store, request: &PageRequest, blob_from_bytes: usize) -> (Page, Vec<usize>) {
         let scan = |bounds: KeyBounds, _, visit: VisitRecord<'_>| {
             for (revision, (key, value)) in (1..).zip(store).filter(|(_, (key, _))| bounds.contains(key)) {
-                let value = match value.len() >= apart_from_bytes {
-                    true => Content::Apart { bytes: value.len() as u32 },
+                let value = match value.len() >= blob_from_bytes {
+                    true => Content::Blob { bytes: value.len() as u32 },
                     false => Content::Inline(&value[..]),
                 };
                 if !visit(key, Header::plain(revision), value)? {

@@ -204,7 +204,7 @@ impl<'s> Restoration<'s> {
         let mut write = LargeWrite::begin(&mut keys, self.target.revision)?;
         for change in changes {
             write.add_copied(&change, self.numbered)?;
-            let is_large = change.put.is_some_and(|put| put.value.len() >= state.thresholds.apart_bytes_min);
+            let is_large = change.put.is_some_and(|put| put.value.len() >= state.thresholds.blob_bytes_min);
             self.numbered += u64::from(is_large);
         }
         // Should this cluster ever follow another one, the positions of its copy must differ from these.

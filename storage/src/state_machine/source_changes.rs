@@ -145,7 +145,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
         let stored = keys.overlay.stored;
         let files = match &stored.engine {
             EngineHandle::Disk(engine) => Some(engine.rocks().begin_bulk()?),
-            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => None,
+            EngineHandle::Memory(_) | EngineHandle::AwaitingSnapshot(_) => None,
         };
         keys.revision = revision;
         Ok(Self { keys, files, touched: None })
@@ -197,11 +197,11 @@ impl<'k, 's> LargeWrite<'k, 's> {
         };
         files.take_leased_keys(&mut keys.leases.changes)?;
         // No event refers to it, so no cleanup would remove it.
-        if let Some(Stub { header, value_bytes, is_apart: true }) = old {
+        if let Some(Stub { header, value_bytes, is_blob: true }) = old {
             files.remove_value(header.position, value_bytes)?;
         }
         let Some(record) = record else { return Ok(files.remove_record(key)?) };
-        if let (Content::Apart { .. }, Some(value)) = (&record.value, value(change)) {
+        if let (Content::Blob { .. }, Some(value)) = (&record.value, value(change)) {
             files.add_value(record.header.position, value)?;
         }
         Ok(files.add_record(key, &record)?)

@@ -99,7 +99,7 @@ fn refresh(state: &StoreState, latest: &Mutex<EngineStats>) -> Result<(), Storag
     Ok(())
 }
 
-/// A vacant store takes no space.
+/// A store that awaits a snapshot takes no space.
 fn engine_stats(state: &StoreState) -> Result<EngineStats, StorageError> {
     state.engine().get().map_or(Ok(EngineStats::default()), |engine| engine.stats())
 }

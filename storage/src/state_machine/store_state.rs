@@ -122,7 +122,7 @@ impl StoreState {
         let Some(mut metadata) = self.metadata_if(may_wait) else { return Ok(None) };
         let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
         let (engine, leases) = (&stored.engine, self.leases.read());
-        if let EngineHandle::Vacant(awaited_index) = engine {
+        if let EngineHandle::AwaitingSnapshot(awaited_index) = engine {
             return self.pass_over(entries, *awaited_index).map(Some);
         }
         assert_eq!(stored.span.current, metadata.applied.revision, "the last write was not published");
@@ -256,9 +256,9 @@ impl StoreState {
         if metadata.applied.log_id.is_some_and(|id| id.index >= awaited_index) {
             self.miss_snapshot();
         }
-        let vacant = EngineHandle::Vacant(awaited_index);
-        let old = std::mem::replace(&mut *self.engine.write(), vacant.clone());
-        self.published.write().engine = vacant;
+        let awaiting = EngineHandle::AwaitingSnapshot(awaited_index);
+        let old = std::mem::replace(&mut *self.engine.write(), awaiting.clone());
+        self.published.write().engine = awaiting;
         self.disk.set_lease_bytes(0);
         self.cache.clear();
         if let EngineHandle::Disk(old) = old {
@@ -359,7 +359,7 @@ fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Opt
     {
         let value = match value {
             Content::Inline(value) => Some(value),
-            Content::Apart { .. } => engine.value(header.position, may_wait)?,
+            Content::Blob { .. } => engine.value(header.position, may_wait)?,
         };
         if let Some(value) = value {
             return Ok(Some(header.with_value(value)));

@@ -142,7 +142,7 @@ impl View {
                     |bounds, reverse, visit| {
                         reader.scan_records(&KeySet::Range(bounds), self.revision.into(), reverse, visit)
                     },
-                    |positions| positions.iter().map(|position| reader.value_apart(*position)).collect(),
+                    |positions| positions.iter().map(|position| reader.blob_value(*position)).collect(),
                 )
             }
         };

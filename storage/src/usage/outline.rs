@@ -33,7 +33,7 @@ impl<'e> Outline<'e> {
                 let (view, ranges) = engine.summed_view(|summaries| summaries.outline(bounds))?;
                 Self { ranges, revision: view.revision, source: Source::Disk(view) }
             }
-            EngineHandle::Vacant(_) => return Err(StorageError::Vacant.into()),
+            EngineHandle::AwaitingSnapshot(_) => return Err(StorageError::AwaitingSnapshot.into()),
             EngineHandle::Memory(engine) => Self {
                 ranges: vec![SummedRange { bounds: bounds.clone(), size: None, scan_bytes: 0 }],
                 revision: engine.revision(),

@@ -6,7 +6,7 @@ use std::time::Instant;
 use actix_web::http::header::{HeaderValue, LOCATION};
 use actix_web::http::StatusCode;
 use serde_json::json;
-use vaultdb_actors::{EntryFate, LogId, WorkerHandle};
+use vaultdb_actors::{CommitStatus, LogId, WorkerHandle};
 use vaultdb_kv::Write;
 
 use crate::problem::{Code, Problem};
@@ -31,14 +31,14 @@ pub(crate) async fn outcome(worker: &Worker, call: Call<'_>) -> Result<Reply, Pr
     let consistency = freshness.consistency;
     let entry = parse_log_id(call.raw_key).map_err(|problem| problem.of_read(consistency))?;
     let deadline = call.deadline(worker, &params);
-    let answer = worker.node.fate(entry, freshness, deadline).await;
-    let (fate, revision) = answer.map_err(|error| Problem::from(error).of_read(consistency))?;
+    let answer = worker.node.commit_status(entry, freshness, deadline).await;
+    let (status, revision) = answer.map_err(|error| Problem::from(error).of_read(consistency))?;
     let LogId { term, index } = entry;
-    let state = match fate {
-        EntryFate::Pending => "pending",
-        EntryFate::Committed => "committed",
-        EntryFate::Lost => "lost",
-        EntryFate::Forgotten => {
+    let state = match status {
+        CommitStatus::Pending => "pending",
+        CommitStatus::Committed => "committed",
+        CommitStatus::Lost => "lost",
+        CommitStatus::Forgotten => {
             let detail = format!("log index {index} was applied too long ago: its term is no longer stored");
             return Err(Problem::new(Code::WriteNotKnown, detail).of_read(consistency).at(revision));
         }

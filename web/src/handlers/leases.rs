@@ -100,7 +100,7 @@ pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     else {
         return Err(Problem::parameter("limit", format!("must be from 1 to {PAGE_ITEMS_MAX}")));
     };
-    worker.node.freshen_store(Consistency::Linearizable.into(), deadline).await?;
+    worker.node.shared_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     let page = leases::page(&worker.node, after, limit + 1);
     let next = (page.len() > limit).then(|| page[limit - 1].terms.id);
     let views = page

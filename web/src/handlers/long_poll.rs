@@ -104,7 +104,7 @@ async fn begin(
             Some(_) | None => {}
         }
     } else {
-        worker.node.freshen_store(freshness, deadline).await?;
+        worker.node.shared_read_barrier(freshness, deadline).await?;
     }
     if is_foreign(worker, since, deadline).await {
         return Ok(None);
@@ -119,6 +119,6 @@ async fn begin(
 async fn is_foreign(worker: &Worker, seen: Revision, deadline: Instant) -> bool {
     let deadline = deadline.min(Instant::now() + CONFIRMATION_TIMEOUT);
     seen > worker.node.revision()
-        && worker.node.freshen_store(Consistency::Linearizable.into(), deadline).await.is_ok()
+        && worker.node.shared_read_barrier(Consistency::Linearizable.into(), deadline).await.is_ok()
         && seen > worker.node.revision()
 }

@@ -47,7 +47,7 @@ pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) ->
         refuse_ambiguous(worker, &call, "prefix", KeyBounds::prefix, request.deadline).await?;
     }
     note_names(call.http, vec![prefix.clone()]);
-    worker.node.freshen_locally(Consistency::Linearizable.into(), request.deadline).await?;
+    worker.node.local_read_barrier(Consistency::Linearizable.into(), request.deadline).await?;
     let existed = quotas::known(&worker.node).by_prefix.contains_key(&prefix);
     let revision = quotas::set(&call.writer(worker), prefix, quota, request.deadline).await?;
     Ok(Reply::json(&QuotaChanged { existed }).at(revision))

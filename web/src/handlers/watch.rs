@@ -45,10 +45,10 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, 
     let deadline = call.deadline(worker, &params);
     if let Some(start) = request.start {
         // Otherwise a client could resume on a node that is cut off.
-        let revision = worker.node.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+        let revision = worker.node.local_read_barrier(Consistency::Linearizable.into(), deadline).await?;
         // A following cluster needs its source only for a revision that it has not reached. Both levels fail during the first copy.
         let level = if start - 1 > revision { Consistency::Linearizable } else { Consistency::Stale };
-        worker.node.freshen_store(level.into(), deadline).await?;
+        worker.node.shared_read_barrier(level.into(), deadline).await?;
         refuse_foreign(start - 1, last_id.is_some(), worker.node.revision())?;
     }
     let with_before = request.with_before;

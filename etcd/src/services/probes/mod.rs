@@ -108,7 +108,7 @@ async fn check(worker: &Worker, query: &str) -> Result<(), String> {
     }
     let deadline = Instant::now() + HEALTH_TIMEOUT;
     let read = match has("serializable", "true") {
-        true => worker.node.freshen_locally(Consistency::Stale.into(), deadline).await.map(drop),
+        true => worker.node.local_read_barrier(Consistency::Stale.into(), deadline).await.map(drop),
         false => serves_reads(&worker.node, deadline).await,
     };
     read.map_err(|_| "RAFT NO LEADER".into())

@@ -125,8 +125,11 @@ impl Session {
             }
             RequestUnion::ProgressRequest(_) => {
                 // A following cluster reports its own position, also without its source.
-                let current =
-                    call.worker.node.freshen_locally(Consistency::Linearizable.into(), call.deadline).await;
+                let current = call
+                    .worker
+                    .node
+                    .local_read_barrier(Consistency::Linearizable.into(), call.deadline)
+                    .await;
                 // Clients give all their watches up after any error but this one.
                 call.end(current.map_err(|_| Error::NO_LEADER))?;
                 self.watches.request_progress();

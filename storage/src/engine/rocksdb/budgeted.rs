@@ -66,14 +66,14 @@ impl BudgetedDb {
         }
     }
 
-    /// Ends all writes with [`StorageError::Vacant`], also those that are stalled or wait for space.
+    /// Ends all writes with [`StorageError::AwaitingSnapshot`], also those that are stalled or wait for space.
     pub(crate) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Release);
     }
 
     pub(crate) fn check_in_use(&self) -> Result<(), StorageError> {
         if self.is_abandoned.load(Ordering::Acquire) {
-            return Err(StorageError::Vacant);
+            return Err(StorageError::AwaitingSnapshot);
         }
         Ok(())
     }
@@ -332,7 +332,7 @@ mod tests {
         let behind = Behind::new(LEVEL_0_FILES);
         let outcome = behind.begin_stopped_write();
         behind.db.abandon();
-        assert!(matches!(outcome.recv_timeout(LIMIT), Ok(Err(StorageError::Vacant))));
+        assert!(matches!(outcome.recv_timeout(LIMIT), Ok(Err(StorageError::AwaitingSnapshot))));
         assert_eq!(behind.db.get("key").unwrap(), None);
     }
 

@@ -59,7 +59,7 @@ impl<'o> BulkWriter<'o> {
     /// Adds the next event with its record and value.
     pub(crate) fn add(&mut self, event: Event, value: &[u8]) -> Result<(), StorageError> {
         self.add_record(&event.key, &event.record)?;
-        if matches!(event.record.value, Content::Apart { .. }) {
+        if matches!(event.record.value, Content::Blob { .. }) {
             self.add_value(event.position(), value)?;
         }
         self.add_event(event)

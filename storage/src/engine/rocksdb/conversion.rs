@@ -64,7 +64,7 @@ pub(crate) fn progress(db: &BudgetedDb) -> Result<Progress, StorageError> {
 pub(crate) fn plan(
     db: &BudgetedDb,
     mut progress: Progress,
-    apart_bytes_min: usize,
+    blob_bytes_min: usize,
     events_from: Revision,
 ) -> Result<Step, StorageError> {
     let mut step = Step { batch: WriteBatch::default(), converted: Vec::new() };
@@ -75,14 +75,14 @@ pub(crate) fn plan(
         scanned_bytes += RECORD_COST_BYTES + (key.len() + value.inline_len()) as u64;
         let goes_on = scanned_bytes < STEP_BYTES_MAX;
         let value = match value {
-            Content::Inline(value) if value.len() >= apart_bytes_min => value,
-            Content::Inline(_) | Content::Apart { .. } => return Ok(goes_on),
+            Content::Inline(value) if value.len() >= blob_bytes_min => value,
+            Content::Inline(_) | Content::Blob { .. } => return Ok(goes_on),
         };
         let Some(position) = progress.position_for(header.position, events_from) else {
             return Ok(goes_on);
         };
         let bytes = value.len() as u32;
-        let record = Record { header: Header { position, ..header }, value: Content::Apart { bytes } };
+        let record = Record { header: Header { position, ..header }, value: Content::Blob { bytes } };
         key_layout::encode_record(&record, &mut encoded);
         key_layout::with_data_key(key, |key| step.batch.put(key, &encoded));
         step.batch.put(key_layout::value_key(position), value);

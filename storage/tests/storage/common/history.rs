@@ -15,7 +15,7 @@ use vaultdb_storage::{Cleanup, Op, ReadFailure, StateMachine};
 use super::history_model::State;
 use super::store::{at, key, open, tiny};
 
-pub const NEWEST: Command = Command::RaiseVersion { to: version::VALUES_APART };
+pub const NEWEST: Command = Command::RaiseVersion { to: version::BLOBS };
 pub const BEGIN: Command = Command::RaiseVersion { to: version::HISTORY };
 pub const ALL: KeySet = KeySet::Range(KeyBounds { lower: Vec::new(), upper: None });
 

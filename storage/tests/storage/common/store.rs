@@ -11,7 +11,7 @@ use vaultdb_kv::{
     MemberAddr, Revision, Token, Tokens, Versioned, Write,
 };
 use vaultdb_storage::{
-    AppliedState, EntryFate, IdempotencyLimits, LogId, Op, Snapshot, SnapshotMeta, StateMachine,
+    AppliedState, CommitStatus, IdempotencyLimits, LogId, Op, Snapshot, SnapshotMeta, StateMachine,
     StorageError, StoreOptions, Thresholds,
 };
 
@@ -30,7 +30,7 @@ pub fn tiny() -> StoreOptions {
         block_cache_bytes: 64 << 10,
         write_buffer_bytes: 64 << 10,
         idempotency: IdempotencyLimits { records_max: 6, retention_ms: 600 },
-        thresholds: Thresholds { apart_bytes_min: 400, range_bytes_max: 1_200, txn_bytes_max: 1_000 },
+        thresholds: Thresholds { blob_bytes_min: 400, range_bytes_max: 1_200, txn_bytes_max: 1_000 },
         ..StoreOptions::default()
     }
 }
@@ -147,14 +147,14 @@ impl Model {
         let applied = self.applied.log_id.map_or(0, |id| id.index);
         for index in 1..=applied {
             let LogId { term, .. } = at(index);
-            assert_eq!(store.fate(at(index)), EntryFate::Committed);
-            assert_eq!(store.fate(LogId { term: term - 1, index }), EntryFate::Lost);
-            assert_eq!(store.fate(LogId { term: term + 1, index }), EntryFate::Lost);
+            assert_eq!(store.commit_status(at(index)), CommitStatus::Committed);
+            assert_eq!(store.commit_status(LogId { term: term - 1, index }), CommitStatus::Lost);
+            assert_eq!(store.commit_status(LogId { term: term + 1, index }), CommitStatus::Lost);
         }
         let later = LogId { index: applied + 9, ..self.applied.log_id.unwrap_or(at(1)) };
-        assert_eq!(store.fate(later), EntryFate::Pending);
+        assert_eq!(store.commit_status(later), CommitStatus::Pending);
         if applied > 0 {
-            assert_eq!(store.fate(LogId { term: later.term - 1, ..later }), EntryFate::Lost);
+            assert_eq!(store.commit_status(LogId { term: later.term - 1, ..later }), CommitStatus::Lost);
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use vaultdb_actors::replica::{AdminFuture, Batch, DiskWait, Outcomes, Replica, View};
 use vaultdb_actors::tokens::TOKEN_TRUST;
 use vaultdb_actors::{
-    AgreementStatus, ClusterStatus, Committed, EntryFate, IntegrityStatus, JoinReply, JoinRequest,
+    AgreementStatus, ClusterStatus, CommitStatus, Committed, IntegrityStatus, JoinReply, JoinRequest,
     Leadership, LogId, Lookup, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState,
     Stages, StoreStats,
 };
@@ -97,12 +97,12 @@ impl Replica for FakeNode {
         .boxed()
     }
 
-    fn fate(&self, entry: LogId) -> EntryFate {
+    fn commit_status(&self, entry: LogId) -> CommitStatus {
         match entry {
-            LogId { index: 0, .. } => EntryFate::Forgotten,
-            LogId { term: 0, .. } => EntryFate::Lost,
-            LogId { index, .. } if index <= self.data.lock().unwrap().last_index => EntryFate::Committed,
-            LogId { .. } => EntryFate::Pending,
+            LogId { index: 0, .. } => CommitStatus::Forgotten,
+            LogId { term: 0, .. } => CommitStatus::Lost,
+            LogId { index, .. } if index <= self.data.lock().unwrap().last_index => CommitStatus::Committed,
+            LogId { .. } => CommitStatus::Pending,
         }
     }
 

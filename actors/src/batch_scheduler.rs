@@ -37,12 +37,12 @@ const FILL_WAIT_MAX: Duration = Duration::from_millis(2);
 
 /// Used on one thread.
 #[derive(Default)]
-pub(crate) struct Cadence {
+pub(crate) struct BatchScheduler {
     state: RefCell<State>,
     changed: Notify,
 }
 
-impl Cadence {
+impl BatchScheduler {
     /// Called whenever the number of requests that wait for the next batch has changed. `is_full`: no more fit into it.
     pub fn set_waiting(&self, requests: usize, is_full: bool) {
         let mut state = self.state.borrow_mut();
@@ -70,14 +70,14 @@ impl Cadence {
     /// Runs a batch in a task of its own. `batch` answers its requests, and returns whether it succeeded.
     pub fn send(self: &Rc<Self>, requests: usize, bytes: usize, batch: impl Future<Output = bool> + 'static) {
         let flight = self.state.borrow_mut().sent(requests, bytes, Instant::now());
-        let mut landing = Landing { cadence: self.clone(), flight, succeeded: false };
+        let mut landing = Landing { scheduler: self.clone(), flight, succeeded: false };
         actix_rt::spawn(async move { landing.end(batch.await) });
     }
 }
 
 /// Ends a flight when it is dropped, so also if its batch panics.
 struct Landing {
-    cadence: Rc<Cadence>,
+    scheduler: Rc<BatchScheduler>,
     flight: Flight,
     succeeded: bool,
 }
@@ -90,8 +90,8 @@ impl Landing {
 
 impl Drop for Landing {
     fn drop(&mut self) {
-        self.cadence.state.borrow_mut().answered(self.flight, self.succeeded, Instant::now());
-        self.cadence.changed.notify_waiters();
+        self.scheduler.state.borrow_mut().answered(self.flight, self.succeeded, Instant::now());
+        self.scheduler.changed.notify_waiters();
     }
 }
 
@@ -294,17 +294,17 @@ mod tests {
             let mut run = Run::after(&[]);
             run.0.waiting = waiting;
             run.batch(answered, took);
-            Cadence { state: run.0.into(), changed: Notify::new() }
+            BatchScheduler { state: run.0.into(), changed: Notify::new() }
         };
-        let waits = |cadence: &Cadence| cadence.state.borrow().due().is_some();
+        let waits = |scheduler: &BatchScheduler| scheduler.state.borrow().due().is_some();
         for (answered, waiting) in [(1, 0), (FILL_FROM - 1, 0), (25, 75), (1_000, FILL_MAX)] {
             assert!(!waits(&after(answered, waiting, MS)));
         }
         assert!(!waits(&after(60, 40, 20 * MS)));
         for (waiting, is_full, expected) in [(74, false, true), (75, false, false), (41, true, false)] {
-            let cadence = after(60, 40, MS);
-            cadence.set_waiting(waiting, is_full);
-            assert_eq!(waits(&cadence), expected);
+            let scheduler = after(60, 40, MS);
+            scheduler.set_waiting(waiting, is_full);
+            assert_eq!(waits(&scheduler), expected);
         }
     }
 }
