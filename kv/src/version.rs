@@ -49,8 +49,6 @@ pub const SAVED_CREDENTIALS: u32 = 4;
 pub const TAKEN_CREDENTIALS: u32 = 4;
 /// The first version whose nodes can run in etcd's place.
 pub const ETCD_MODE: u32 = 4;
-/// The first version whose nodes fetch a snapshot from each other without a leader.
-pub const SNAPSHOT_FETCH: u32 = 5;
 /// The first version in which writes name their author, whose rights are decided when they are applied.
 pub const AUTHORS: u32 = 5;
 /// The first version in which nodes in etcd's place sign sessions with a random key.
@@ -66,8 +64,6 @@ pub const LONG_TXNS: u32 = 5;
 pub const QUOTAS: u32 = 5;
 /// The first version in which a transaction can increment a key.
 pub const COUNTERS: u32 = 5;
-/// The first version in which the request for a part of a copy or a move has an id.
-pub const PART_IDS: u32 = 6;
 /// The first version in which the objects of an archive are compressed.
 pub const COMPRESSED_ARCHIVE: u32 = 6;
 /// The first version in which the lease that a write creates ends with its keys.

@@ -12,7 +12,7 @@
 
 use std::cmp::Reverse;
 
-use vaultdb_kv::{majority, version, NodeId, Versions};
+use vaultdb_kv::{majority, NodeId, Versions};
 
 use super::facts::{
     Answer, Cluster, Directory, Donor, Entry, EtcdDataDir, EtcdDirMember, Facts, Listed, Peer,
@@ -291,7 +291,7 @@ fn agree(facts: &Facts, proposer: &Newcomer, proposal: Proposal) -> Step {
     let voters = &proposal.voters;
     if voters.windows(2).any(|two| two[0].name == two[1].name) {
         Step::Wait(WaitReason::SameName)
-    } else if Versions::common(voters.iter().map(|node| node.versions)) < Some(version::SNAPSHOT_FETCH) {
+    } else if Versions::common(voters.iter().map(|node| node.versions)).is_none() {
         Step::Wait(WaitReason::Releases)
     } else if *proposer == facts.me {
         Step::Propose(proposal)

@@ -40,8 +40,7 @@ pub(crate) struct Report {
     #[serde(flatten)]
     traffic: Samples,
     events: Vec<Value>,
-    /// Nodes of release 0.6.0 send none.
-    findings: Option<Value>,
+    findings: Value,
 }
 
 impl Report {
@@ -84,7 +83,7 @@ pub(crate) struct MemberView {
     reason: Option<String>,
     /// Whether a node with the id or the secret of another cluster is at its address.
     foreign: bool,
-    /// Those of its last report.
+    /// The findings of its last report; `null` if there was none.
     findings: Option<Value>,
     started_ms: Option<u64>,
     fault_injection: bool,
@@ -153,7 +152,9 @@ impl MemberView {
         self.known.figures_ms = traffic.last_time_ms().unwrap_or(self.known.figures_ms);
         (self.reachable, self.unreachable_since_ms, self.reason) = (true, None, None);
         (self.status, self.last_status, self.reported_ms) = (Some(status), None, Some(time_ms));
-        (self.resources, self.findings, self.foreign) = (Some(resources), findings, false);
+        self.resources = Some(resources);
+        self.findings = Some(findings);
+        self.foreign = false;
         (self.fault_injection, self.never_seen, self.misses) = (fault_injection, false, 0);
         let update = MemberView { traffic, events: events.into(), ..self.without_history() };
         self.traffic.append(&update.traffic);
@@ -284,7 +285,7 @@ mod tests {
             resources: Value::Null,
             traffic,
             events,
-            findings: None,
+            findings: Value::Null,
         })
     }
 

@@ -24,7 +24,6 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/access.js"),
     include_str!("scripts/command.js"),
     include_str!("scripts/tokens.js"),
-    include_str!("scripts/old_reports.js"),
     include_str!("scripts/cluster_state.js"),
     include_str!("scripts/diagnosis.js"),
     include_str!("scripts/summary.js"),

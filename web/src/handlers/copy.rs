@@ -5,7 +5,7 @@ use percent_encoding::percent_encode;
 use vaultdb_actors::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
 use vaultdb_client::CopyReport;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{version, IdempotencyKey, Key, KeyBounds, KeySet, Need};
+use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, KeySet, Need};
 
 use crate::audit_log::{name_of_keys, note_names};
 use crate::handlers::ambiguity::refuse_ambiguous;
@@ -65,8 +65,7 @@ pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> R
     let CopiedPart { began_at, revision, keys, leased, next } =
         copied.map_err(|obstacle| explain(&obstacle, kind, &order))?;
     let complete = next.is_none() && !order.is_dry_run;
-    // Any node may get the next request, and one of release 0.6.0 would refuse its id.
-    let id = (node.cluster_version() >= version::PART_IDS).then(|| order.next_id());
+    let id = Some(order.next_id());
     let rest = CopyOrder { after: next.or(order.after), id, ..order };
     let next = (!complete)
         .then(|| format!("{}?revision={began_at}&{}", call.route.pattern(), to_query(kind, &rest)));

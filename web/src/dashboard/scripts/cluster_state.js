@@ -23,7 +23,7 @@ const clusterState = (() => {
         reason: node.reason?.replace(/ \(os error \d+\)$/, ''),
         // The serving node forgets these three when it restarts.
         last_status: lastStatus ?? before?.last_status,
-        findings: node.findings ?? (lastStatus ? oldReports.findingsOf(lastStatus) : before?.findings ?? []),
+        findings: node.findings ?? before?.findings ?? [],
         reported_ms: node.reported_ms ?? before?.reported_ms,
         figures: append(before?.figures ?? [], node.figures, SECONDS_MAX),
         minute_figures: append(before?.minute_figures ?? [], node.minute_figures, MINUTES_MAX),

@@ -66,7 +66,7 @@ const events = (() => {
     return all.flatMap((event) => {
       const source = `${event.node} ${event.component}`;
       if (event.what === 'recovered') return problems.delete(source) ? [event] : [];
-      if (event.component !== 'cluster' || event.what !== 'degraded' || event.findings.length === 0) {
+      if (event.component !== 'cluster' || event.what !== 'degraded' || !event.findings?.length) {
         if (isProblem(event) && event.what !== 'peer_unreachable') problems.set(source, event.detail);
         return [event];
       }
@@ -97,7 +97,7 @@ const events = (() => {
 
   function add(nodes) {
     for (const node of nodes) {
-      for (const event of [...node.events.map(oldReports.completeEvent), ...reachability(node)]) {
+      for (const event of [...node.events, ...reachability(node)]) {
         const id = `${node.name}/${event.time_ms}/${event.seq ?? event.what}`;
         known.set(id, { ...event, id, node: node.name });
       }
