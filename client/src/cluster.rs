@@ -15,7 +15,7 @@ use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 use crate::authors::{AuthoredHistory, ChangeLog};
 use crate::callers::{BusiestCallers, Reports, SlowRequests};
 use crate::client::{Client, Credentials, Limits, Response};
-use crate::copy::{CopyOptions, Copying};
+use crate::copy::{CopyKind, CopyOptions, Copying};
 use crate::error::{none_if, ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
 use crate::follow::Follow;
@@ -233,7 +233,7 @@ impl Cluster {
         target: impl AsRef<[u8]>,
         options: CopyOptions,
     ) -> Result<Copying, RequestError> {
-        Copying::begin(&self.nodes, "/v1/copy", [source.as_ref(), target.as_ref()], options).await
+        Copying::begin(&self.nodes, CopyKind::Copy, [source.as_ref(), target.as_ref()], options).await
     }
 
     /// Like [`Cluster::copy`], but each key leaves the source in the write that brings it to the target.
@@ -243,7 +243,7 @@ impl Cluster {
         target: impl AsRef<[u8]>,
         options: CopyOptions,
     ) -> Result<Copying, RequestError> {
-        Copying::begin(&self.nodes, "/v1/move", [source.as_ref(), target.as_ref()], options).await
+        Copying::begin(&self.nodes, CopyKind::Move, [source.as_ref(), target.as_ref()], options).await
     }
 
     /// The keys that begin with `prefix` and differ between two states. Without `to`, that is the current one.

@@ -129,6 +129,12 @@ impl Failover {
         Self { client: self.client.with_token(None), login: Some(Login::new(source).into()), ..self }
     }
 
+    /// Returns the endpoint that served the last request.
+    pub(crate) fn current_endpoint(&self) -> &str {
+        let current = self.current.lock().unwrap_or(0);
+        &self.endpoints[current]
+    }
+
     /// For a request whose parameter `timeout` is the time that it waits for a lock.
     pub(crate) fn waiting(&self, wait: Duration) -> Self {
         Self { wait_end: Some(Instant::now() + wait.min(ATTEMPT_TIMEOUT_MAX)), ..self.clone() }

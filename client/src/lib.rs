@@ -50,7 +50,7 @@ pub use authors::{AuthoredHistory, AuthoredVersion, ChangeLog, ChangedKey, LogEn
 pub use callers::{BusiestCallers, CallerLoad, SlowRequest, SlowRequests, StageTime};
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
-pub use copy::{CopyOptions, CopyReport, Copying};
+pub use copy::{CopyOptions, CopyReport, CopyResponse, Copying, Shortfall};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
 pub use follow::{Follow, FollowSource};
 pub use history::{

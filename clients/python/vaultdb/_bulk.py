@@ -9,21 +9,33 @@ from ._types import Error, NotApplied, OutcomeUnknown, Undone
 
 
 async def copy(nodes: Nodes, path: str) -> int:
-    # The dry run names the request for the first part. Unlike one that the client composes, that can be repeated safely.
-    part = (await nodes.request(Request("POST", path + "&dry_run=true"))).json()
-    expected = part["keys"]
-    keys = leased = 0
-    while part["next"]:
+    """Copies or moves keys. It fails if a key that the source had at the start is missing, or if the node cannot tell."""
+    is_move = path.startswith("/v1/move")
+    # The dry run names the request for the first batch. Unlike one that the client composes, that can be repeated safely.
+    batch = (await nodes.request(Request("POST", path + "&dry_run=true"))).json()
+    expected: int = batch["keys"]
+    keys = leased = missing = 0
+    can_tell = True
+    while batch["next"]:
         try:
-            part = (await nodes.request(Request("POST", part["next"]))).json()
+            batch = (await nodes.request(Request("POST", batch["next"]))).json()
         except NotApplied as error:
             raise _stopped(error, keys) from None
-        keys += part["keys"]
-        leased += part["leased"]
-    if keys + leased == 0:
-        raise NotApplied("the keys of the source are gone", "key_not_found")
-    if keys + leased < expected and path.startswith("/v1/copy"):
-        raise Error(f"copied only {keys} of {expected} keys: the others were deleted, and are no longer in the history", "compacted")
+        keys += batch["keys"]
+        leased += batch["leased"]
+        # The count is null after a compaction. Releases before 0.9.0 do not send it.
+        can_tell = can_tell and batch.get("missing") is not None
+        missing += batch.get("missing") or 0
+        # A move that has taken a key goes on, because a stop would leave the folder split. Leased keys alone show no other client.
+        has_only_skipped_leases = leased > 0 and missing == 0
+        if is_move and keys == 0 and not has_only_skipped_leases:
+            raise NotApplied("nothing was moved, because another client is changing this folder: wait for it, and try again", "conflict")
+    done = f"{'moved' if is_move else 'copied'} only {keys} of {expected} keys"
+    # The batches count no key that was created after the dry run, so equal counts prove that none is missing.
+    if not can_tell and keys + leased < expected:
+        raise Error(f"{done}, and the node cannot tell what has become of the others: check the target before you use it", "compacted")
+    if missing:
+        raise Error(f"{done}, because another client has moved or deleted {missing}: check the target before you use it", "conflict")
     return keys
 
 

@@ -148,7 +148,10 @@ class Calls(BaseClient):
         return await _bulk.copy(self._nodes, path)
 
     async def move(self, source: str | bytes, target: str | bytes, *, prefix: bool = False, overwrite: bool = False) -> int:
-        """Like `copy`, but each key leaves the source in the write that brings it to the target."""
+        """Like `copy`, but each key leaves the source in the write that brings it to the target.
+
+        It raises `Error` if another client has removed a key before its turn, or if the node cannot tell.
+        """
         path = with_query("/v1/move", **{"prefix" if prefix else "key": source}, to=target, overwrite=overwrite)
         return await _bulk.copy(self._nodes, path)
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::{kill_process, Pid, Signal};
 use serde_json::json;
-use vaultdb_client::{CopyOptions, Options};
+use vaultdb_client::{CopyOptions, Options, Shortfall, WriteError};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 
 use crate::support::cluster::FORM_LIMIT;
@@ -50,6 +50,26 @@ async fn a_move_loses_no_increment_although_the_leader_dies() {
     let (_, all) = cluster.list(cluster.running()[0], "linearizable");
     let sum: usize = all.values().map(|(value, _)| value.parse::<usize>().unwrap()).sum();
     assert_eq!((sum, all.keys().filter(|key| key.starts_with("b/")).count()), (count, COUNTERS));
+}
+
+#[tokio::test]
+async fn the_library_fails_a_move_that_another_one_has_split() {
+    let cluster = Cluster::start(1);
+    import(&cluster, "--flatten --add-prefix a/", &zeros(COUNTERS));
+    let db =
+        vaultdb_client::Cluster::new([format!("localhost:{}", cluster.port(0))], Options::default()).unwrap();
+    let mut moving = db.move_keys("a/", "b/", CopyOptions { prefix: true, overwrite: false }).await.unwrap();
+    moving.advance().await.unwrap();
+    output_of(&cluster, "mv --prefix a/n5 c/n5");
+    let error = loop {
+        match moving.advance().await {
+            Ok(batch) => assert!(batch.is_some(), "the move has ended without an error"),
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(&error, WriteError::NotApplied(cause) if cause.code() == Some("conflict")), "{error}");
+    assert_eq!(moving.shortfall(), Some(Shortfall::Missing(111)));
+    assert_eq!(output_of(&cluster, "ls b/").lines().count(), COUNTERS - 111);
 }
 
 /// With a later revision, `mv` would take keys that were leased meanwhile for a part of the total, and miss as many lost ones.
@@ -100,7 +120,10 @@ fn the_largest_value_is_moved_from_behind_a_leased_key() {
     assert_eq!(output_of(&cluster, "ls"), "a/lock\nb/value");
 }
 
-/// Pauses `cp` or `mv` of a large folder after its first batch, runs other commands, and compacts the history.
+/// Among the other commands of [`disturbed`], this compacts the history up to a new revision.
+const COMPACT: &str = "compact";
+
+/// Pauses `cp` or `mv` of a large folder after its first batch, and runs other commands.
 fn disturbed(setup: &[&str], verb: &str, other_commands: &[&str]) -> Output {
     let cluster =
         Cluster::start_plan(&Plan { flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(1) });
@@ -115,9 +138,11 @@ fn disturbed(setup: &[&str], verb: &str, other_commands: &[&str]) -> Output {
     kill_process(Pid::from_child(&paused), Signal::STOP).unwrap();
     cluster.ask(0, &Request::delete("/v1/faults"));
     for command in other_commands {
-        output_of(&cluster, command);
+        match *command {
+            COMPACT => output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", ""))),
+            command => output_of(&cluster, command),
+        };
     }
-    output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
     kill_process(Pid::from_child(&paused), Signal::CONT).unwrap();
     paused.wait_with_output().unwrap()
 }
@@ -130,36 +155,46 @@ fn assert_ended(output: &Output, code: i32, message: &str) {
 
 #[test]
 fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
-    let output = disturbed(&[], "cp", &["del --prefix a/n9", "del a/running"]);
+    let output = disturbed(&[], "cp", &["del --prefix a/n9", COMPACT]);
     assert_ended(&output, 1, "the target may lack 1111 keys");
 }
 
 #[test]
 fn a_split_move_fails_although_other_keys_reach_its_target() {
-    let output = disturbed(&[], "mv", &["mv --prefix a/n99 c/n99", "cp --prefix c/ b/other/"]);
-    assert_ended(&output, 1, "the target may lack 111 keys");
+    let split = ["mv --prefix a/n99 c/n99", "cp --prefix c/ b/other/", COMPACT];
+    assert_ended(&disturbed(&[], "mv", &split[..2]), 1, "the target lacks 111 keys");
+    assert_ended(&disturbed(&[], "mv", &split), 1, "the target may lack 111 keys");
 }
 
 #[test]
 fn a_key_that_loses_its_lease_does_not_make_up_for_a_deleted_one() {
-    let output = disturbed(&["cp a/n999 b/n999"], "mv", &["put a/running 2", "del a/n999"]);
+    let output = disturbed(&["cp a/n999 b/n999"], "mv", &["put a/running 2", "del a/n999", COMPACT]);
     assert_ended(&output, 1, "the target may lack 1 key");
 }
 
 #[test]
 fn a_copy_does_not_count_the_value_of_another_client() {
-    assert_ended(&disturbed(&[], "cp", &["del a/n999", "put b/n999 other"]), 1, "the target may lack 1 key");
+    let output = disturbed(&[], "cp", &["del a/n999", "put b/n999 other", COMPACT]);
+    assert_ended(&output, 1, "the target may lack 1 key");
 }
 
 #[test]
 fn a_move_succeeds_if_another_one_takes_keys_to_the_same_target() {
-    assert_ended(&disturbed(&[], "mv", &["mv --prefix a/n99 b/n99"]), 0, "skipped 111 keys");
+    assert_ended(&disturbed(&[], "mv", &["mv --prefix a/n99 b/n99"]), 0, "1 key with a lease");
 }
 
 #[test]
-fn the_end_of_a_leased_key_fails_no_resumed_copy_or_move() {
+fn the_end_of_a_leased_key_fails_a_copy_or_move_only_if_the_node_cannot_tell() {
     for verb in ["cp", "mv"] {
-        assert_ended(&disturbed(&["cp a/n5 b/n5"], verb, &["del a/running"]), 0, "skipped 1 key");
+        assert_ended(&disturbed(&["cp a/n5 b/n5"], verb, &["del a/running"]), 0, "1 key with a lease");
+        assert_ended(&disturbed(&[], verb, &["del a/running", COMPACT]), 1, "the target may lack 1 key");
+    }
+}
+
+#[test]
+fn a_compaction_alone_fails_no_copy_or_move() {
+    for verb in ["cp", "mv"] {
+        assert_ended(&disturbed(&[], verb, &["put a/new 1", COMPACT]), 0, "1 key with a lease");
     }
 }
 

@@ -1,9 +1,9 @@
-//! `POST /v1/copy` and `POST /v1/move`. Each request is one transaction, and its answer names the next request.
+//! `POST /v1/copy` and `POST /v1/move`. Each request is one transaction, and its response names the next request.
 
 use actix_web::dev::Payload;
 use percent_encoding::percent_encode;
 use vaultdb_actors::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
-use vaultdb_client::CopyReport;
+use vaultdb_client::{CopyReport, CopyResponse};
 use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, KeySet, Need};
 
@@ -62,14 +62,15 @@ pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> R
     let limits = worker.shared.options.limits;
     let reserve = |bytes| permit.reserve_body_up_to(bytes);
     let copied = copy_part::<Problem>(&node, order.clone(), limits, reserve, deadline).await?;
-    let CopiedPart { began_at, revision, keys, leased, next } =
+    let CopiedPart { began_at, revision, keys, leased, missing, next } =
         copied.map_err(|obstacle| explain(&obstacle, kind, &order))?;
     let complete = next.is_none() && !order.is_dry_run;
     let id = Some(order.next_id());
     let rest = CopyOrder { after: next.or(order.after), id, ..order };
     let next = (!complete)
         .then(|| format!("{}?revision={began_at}&{}", call.route.pattern(), to_query(kind, &rest)));
-    Ok(Reply::json(&CopyReport { complete, keys, leased, revision, next }).at(revision))
+    let report = CopyReport { complete, keys, leased, revision, next };
+    Ok(Reply::json(&CopyResponse { report, missing }).at(revision))
 }
 
 /// Returns the name of the parameter that has the source, and the source and the target.

@@ -21,7 +21,10 @@ fn the_largest_atomic_move_is_one_revision_and_leaves_leased_keys() {
     let long = "a".repeat(KEY_BYTES_MAX - 5);
     fill(&server, &long, 128);
     let report = server.post("/v1/move?prefix=a&to=b", "").ok();
-    assert_eq!(report, json!({"complete": true, "keys": 128, "leased": 0, "revision": 3, "next": null}));
+    assert_eq!(
+        report,
+        json!({"complete": true, "keys": 128, "leased": 0, "missing": 0, "revision": 3, "next": null})
+    );
     assert_eq!((count(&server, "a"), count(&server, "b")), (0, 128));
     server.post("/v1/move?prefix=b&to=cc", "").problem(413, "key_too_large");
 
@@ -274,5 +277,46 @@ fn a_move_does_not_lack_a_key_whose_lease_has_ended_meanwhile() {
     server.delete(&format!("/v1/leases/{}", leased["lease"].as_str().unwrap())).ok();
     for report in [(); 2].map(|()| next(&server, &checked)) {
         assert_eq!(json!([checked["keys"], report["keys"], report["leased"]]), json!([3, 2, 1]));
+    }
+}
+
+/// Runs a move of `a/` to its end, and returns the sum of `missing`. With `repeats`, it goes on from the repetition of each request.
+fn sum_missing(server: &TestServer, mut report: Value, repeats: bool) -> Option<u64> {
+    let mut sum = Some(0);
+    while report["complete"] == false {
+        let applied = next(server, &report);
+        report = if repeats { next(server, &report) } else { applied };
+        sum = sum.zip(report["missing"].as_u64()).map(|(sum, missing)| sum + missing);
+    }
+    sum
+}
+
+#[test]
+fn each_key_that_is_gone_at_its_turn_is_reported_as_missing_once() {
+    for repeats in [false, true] {
+        let server = TestServer::start().upgraded();
+        fill(&server, "a/", 300);
+        let checked = server.post("/v1/move?prefix=a/&to=b/&dry_run=true", "").ok();
+        // These are the first key, the keys around the end of the first batch, and the last key.
+        for number in [0, 126, 127, 128, 299] {
+            server.delete(&format!("/v1/kv/a/{number:05}")).ok();
+        }
+        server.put("/v1/kv/a/00128", "created again").ok();
+        server.put("/v1/kv/b/00126?ttl=1h", "no move has written this").ok();
+        server.post("/v1/move?key=a/00005&to=b/00005", "").ok();
+        assert_eq!(sum_missing(&server, checked, repeats), Some(5), "repeats: {repeats}");
+    }
+}
+
+#[test]
+fn after_a_compaction_the_node_cannot_tell_how_many_keys_are_missing() {
+    for repeats in [false, true] {
+        let server = TestServer::start().upgraded();
+        fill(&server, "a/", 200);
+        let first = server.post("/v1/move?prefix=a/&to=b/", "").ok();
+        assert_eq!(first["missing"], 0);
+        let deleted = server.delete("/v1/kv/a/00150").ok();
+        server.post("/v1/compact", json!({"revision": deleted["revision"]}).to_string()).ok();
+        assert_eq!(sum_missing(&server, first, repeats), None, "repeats: {repeats}");
     }
 }

@@ -64,11 +64,14 @@ pub struct CopiedPart {
     pub began_at: Revision,
     /// Of a state that has this part.
     pub revision: Revision,
-    /// Includes the keys that had arrived before, but none that were created after the first part. So a sum that is less than that of
-    /// the dry run shows that keys are gone. A dry run counts all keys of the source.
+    /// This count includes the keys that had arrived before, but none that were created after the first part. So if it and `leased`
+    /// add up to the count of the dry run, no key is missing. A dry run counts all keys of the source.
     pub keys: u64,
     /// These keys stay where they are: the copy of a lock or a registration would have no owner.
     pub leased: u64,
+    /// These keys had left the source before their turn, and had not reached the target. The count is `None` if `began_at` is
+    /// compacted, because the history then no longer lists them.
+    pub missing: Option<u64>,
     /// The value for [`CopyOrder::after`], if there are more keys.
     pub next: Option<Key>,
 }
@@ -118,10 +121,10 @@ struct Planner<'a> {
 
 /// What becomes of one key. It is new if it was created after the first part.
 enum Step {
-    /// Somebody has moved or deleted it since the move began.
-    Gone {
-        has_arrived: bool,
-    },
+    /// Somebody has deleted it or moved it elsewhere since the move began.
+    Missing,
+    /// Somebody has moved it to the same target since the move began.
+    Arrived,
     Leased {
         is_new: bool,
     },
@@ -158,10 +161,9 @@ impl<'a> Planner<'a> {
         }
         if self.order.is_dry_run {
             let keys = self.history.count(&remaining, self.listed_at)?;
-            return Ok((
-                Txn::default(),
-                CopiedPart { began_at: self.began_at, keys, ..CopiedPart::default() },
-            ));
+            let part =
+                CopiedPart { began_at: self.began_at, keys, missing: Some(0), ..CopiedPart::default() };
+            return Ok((Txn::default(), part));
         }
         Ok((txn, part))
     }
@@ -170,6 +172,7 @@ impl<'a> Planner<'a> {
     fn fill(&self, keys: Vec<Key>) -> Result<(Txn, CopiedPart), Stop> {
         let mut part = CopiedPart { began_at: self.began_at, ..CopiedPart::default() };
         let mut batch = Batch::default();
+        let mut missing = 0;
         let mut last = None;
         for key in keys {
             let step = self.step(&key)?;
@@ -179,14 +182,14 @@ impl<'a> Planner<'a> {
                 break;
             }
             match step {
-                Step::Gone { has_arrived } => {
-                    part.keys += u64::from(has_arrived && self.order.may_be_repeated)
-                }
+                Step::Missing => missing += 1,
+                Step::Arrived => part.keys += u64::from(self.order.may_be_repeated),
                 Step::Leased { is_new } => part.leased += u64::from(!is_new),
                 Step::Write { is_new, .. } => part.keys += u64::from(!is_new),
             }
             last = Some(key);
         }
+        part.missing = (self.listed_at == self.began_at).then_some(missing);
         Ok((batch.into_txn(), part))
     }
 
@@ -201,7 +204,8 @@ impl<'a> Planner<'a> {
             if !self.order.is_of_one_key() && self.was_leased(key)? {
                 return Ok(Step::Leased { is_new: false });
             }
-            return Ok(Step::Gone { has_arrived: existing.is_some_and(|new| new.revision > self.began_at) });
+            let has_arrived = is_arrival(existing.as_ref(), self.began_at);
+            return Ok(if has_arrived { Step::Arrived } else { Step::Missing });
         };
         let is_new = found.created > self.began_at;
         if found.lease.is_some() {
@@ -250,6 +254,11 @@ impl<'a> Planner<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether a target may have been written by a move since `began_at`. A move writes no key with a lease.
+pub(super) fn is_arrival(target: Option<&Versioned>, began_at: Revision) -> bool {
+    target.is_some_and(|target| target.revision > began_at && target.lease.is_none())
 }
 
 /// Returns up to one key more than a part takes.

@@ -8,7 +8,7 @@ use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::{Key, KeySet, Revision, Value, Versioned};
 use vaultdb_storage::{History, ReadFailure};
 
-use super::plan::{first_keys, renamed, CopiedPart, CopyObstacle, CopyOrder};
+use super::plan::{first_keys, is_arrival, renamed, CopiedPart, CopyObstacle, CopyOrder};
 
 /// The part has led from the state at `before` to that at `revision`. They are equal if it wrote nothing.
 pub(super) fn recall_part(
@@ -38,7 +38,8 @@ struct Recall<'a> {
 
 impl Recall<'_> {
     fn empty_report(&self) -> CopiedPart {
-        CopiedPart { began_at: self.began_at, revision: self.revision, ..CopiedPart::default() }
+        let missing = (self.listed_at == self.began_at).then_some(0);
+        CopiedPart { began_at: self.began_at, revision: self.revision, missing, ..CopiedPart::default() }
     }
 
     fn of_key(&self) -> Result<CopiedPart, ReadFailure> {
@@ -58,8 +59,12 @@ impl Recall<'_> {
         }
         let mut last = written.keys().next_back().cloned();
         let listed = first_keys(self.history, &self.order.remaining(), self.listed_at)?;
+        let mut gone = Vec::new();
         for key in listed.into_iter().take(STEPS_MAX).filter(|key| !written.contains_key(key)) {
-            let Some(found) = self.source(&key)? else { continue };
+            let Some(found) = self.source(&key)? else {
+                gone.push(key);
+                continue;
+            };
             // After its last write, the part has covered the keys that needed none.
             if last.as_ref().is_none_or(|last| key > *last) {
                 if self.needs_write(&key, &found)? {
@@ -78,6 +83,12 @@ impl Recall<'_> {
         }
         // Without a last key, the part wrote nothing, and its source changed before it was applied.
         let Some(last) = last else { return Ok(Err(CopyObstacle::Contended)) };
+        if let Some(missing) = &mut part.missing {
+            // The next part begins after `last`, and counts the keys that are gone from there on.
+            for key in gone.iter().filter(|key| **key < last) {
+                *missing += u64::from(!self.has_arrived(key)?);
+            }
+        }
         let is_complete =
             first_keys(self.history, &self.order.source.after(&last), self.listed_at)?.is_empty();
         Ok(Ok(CopiedPart { next: (!is_complete).then_some(last), ..part }))
@@ -114,6 +125,11 @@ impl Recall<'_> {
         }
         let current = self.history.key_at(key, self.before)?.filter(|found| found.created <= self.began_at);
         Ok(current.or(listed.filter(|ended| ended.lease.is_some())))
+    }
+
+    fn has_arrived(&self, key: &Key) -> Result<bool, ReadFailure> {
+        let Some(new_key) = renamed(key, &self.order.source, &self.order.target) else { return Ok(false) };
+        Ok(is_arrival(self.history.key_at(&new_key, self.before)?.as_ref(), self.began_at))
     }
 
     fn needs_write(&self, key: &Key, found: &Versioned) -> Result<bool, ReadFailure> {

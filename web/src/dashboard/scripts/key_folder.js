@@ -50,8 +50,10 @@ const keyFolder = (() => {
   async function copy(prefix) {
     const typed = bytes.fromName($('folder-target').value);
     const to = typed && !typed.endsWith('/') ? `${typed}/` : typed;
-    let next = `/v1/copy?${bytes.toQuery({ prefix, to, overwrite: $('folder-overwrite').checked })}`;
-    let [keys, leased] = [0, 0];
+    let next = `/v1/copy?${bytes.toQuery({ prefix, to, overwrite: $('folder-overwrite').checked, dry_run: true })}`;
+    let expected = null;
+    let keys = 0;
+    let leased = 0;
     while (next) {
       const done = `${format.plural(keys, 'key')} copied`;
       report('plain', `Waiting for the cluster … ${done} so far.`);
@@ -61,8 +63,15 @@ const keyFolder = (() => {
           ? report('warn', `Outcome unknown: at least ${done}. Try again to go on.`)
           : report('bad', `Stopped with ${done}: ${answer.body.detail}.`);
       }
-      [next, keys, leased] = [answer.body.next, keys + answer.body.keys, leased + answer.body.leased];
+      next = answer.body.next;
+      // The first response is that of the dry run, which counts the keys of the source.
+      if (expected === null) expected = answer.body.keys;
+      else keys += answer.body.keys;
+      leased += answer.body.leased;
     }
+    // A copy reads the history, so it can miss a key only after a compaction.
+    const unaccounted = expected - keys - leased;
+    if (unaccounted > 0) return report('bad', `The copy may lack ${format.plural(unaccounted, 'key')}, removed meanwhile. Check it before you use it.`);
     return `Copied ${format.plural(keys, 'key')} to ${bytes.toName(to)}${leased ? `, but not ${format.count(leased)} with a lease` : ''}.`;
   }
 

@@ -1,17 +1,12 @@
 //! `vaultdb cp` and `vaultdb mv`. The node plans each batch, and the command asks for one after the other.
 
-mod first_key;
-mod inventory;
-mod verb;
+use std::fmt;
 
 use clap::Args;
 use serde_json::json;
 use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
 use vaultdb_kv::Key;
 
-use self::first_key::{first_unleased_key, FirstKey};
-use self::inventory::Inventory;
-use self::verb::Verb;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
 use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
@@ -21,7 +16,7 @@ use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
 Up to 128 keys and 4 MiB are one atomic write. If a larger one is interrupted, run the same command again.
-Keys with a lease stay where they are.";
+Keys with a lease stay where they are. The command fails if another client removes a key before its turn.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
@@ -48,12 +43,19 @@ pub struct CopyArgs {
     pub cluster: ClusterArgs,
 }
 
-/// Why no further batch was written.
-#[derive(PartialEq)]
-enum End {
-    Complete,
-    /// Another client has removed the first key without a lease. This move has changed nothing.
-    Overtaken,
+#[derive(Clone, Copy)]
+enum Verb {
+    Copied,
+    Moved,
+}
+
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Copied => "copied",
+            Self::Moved => "moved",
+        })
+    }
 }
 
 impl CopyArgs {
@@ -63,7 +65,7 @@ impl CopyArgs {
         if self.dry_run {
             return self.preview(cluster, Verb::Copied).await;
         }
-        self.transfer(cluster, copying, Verb::Copied).await
+        self.transfer(copying, Verb::Copied).await
     }
 
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
@@ -72,42 +74,12 @@ impl CopyArgs {
         if self.dry_run {
             return self.preview(cluster, Verb::Moved).await;
         }
-        self.transfer(cluster, copying, Verb::Moved).await?;
+        self.transfer(copying, Verb::Moved).await?;
         // The move is done, so the command succeeds even if this read fails.
-        if self.prefix && matches!(first_unleased_key(cluster, &self.source).await, Ok(Some(_))) {
+        if self.prefix && has_unleased_key(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
         }
         Ok(())
-    }
-
-    /// Writes all batches. Fails if keys were gone before their turn, unless the target is complete without them.
-    async fn transfer(&self, cluster: &Cluster, copying: Copying, verb: Verb) -> Result<(), Failure> {
-        if !self.prefix {
-            return self.write(cluster, copying, verb).await.map(drop);
-        }
-        let expected = copying.keys();
-        let began_at = copying.revision();
-        let listing = cluster.list_keys(self.source.as_bytes()).await;
-        let inventory = async { Inventory::take(listing?, &self.source, expected, began_at).await };
-        // The batches do not wait for the later pages, because the first batch of a copy fails once its revision is compacted.
-        let (inventory, total) = futures::join!(inventory, self.write(cluster, copying, verb));
-        let total = total?;
-        let gone = expected.saturating_sub(total.keys + total.leased);
-        if gone == 0 {
-            return Ok(());
-        }
-        // These keys may have had leases, or another client may have moved them to the same target.
-        let checked = async { inventory?.count_lacking(cluster, &self.target, verb, total.keys).await };
-        let reason = "moved by another client, deleted or expired meanwhile";
-        let may_lack = |keys| format!("the target may lack {}: {reason}", count_keys(keys));
-        match checked.await {
-            Ok(0) => {
-                remark(&format!("skipped {}: {reason}", count_keys(gone)));
-                Ok(())
-            }
-            Ok(lacking) => Err(Failure::Other(may_lack(lacking))),
-            Err(error) => Err(Failure::Other(format!("{}; the check failed: {error}", may_lack(gone)))),
-        }
     }
 
     fn options(&self) -> CopyOptions {
@@ -131,65 +103,45 @@ impl CopyArgs {
         Ok(copying)
     }
 
-    /// Writes all batches, and prints and returns the sum of their reports.
-    async fn write(&self, cluster: &Cluster, copying: Copying, verb: Verb) -> Result<CopyReport, Failure> {
-        let mut total = CopyReport::default();
-        let written = self.write_batches(cluster, copying, verb, &mut total).await;
-        let end = written.map_err(|error| match total.keys {
-            0 => self.explain(error),
-            keys => Failure::Other(format!(
-                "{verb} {}, but the next batch failed: {error}. To go on, run the command again",
-                count_keys(keys)
-            )),
-        })?;
-        let CopyReport { keys, leased, revision, .. } = total;
-        if end == End::Overtaken {
-            return Err(Failure::Other(format!(
-                "nothing was {verb}, because another client is changing this folder: wait for it, and run the command again"
-            )));
-        }
-        // A command that has found no key must not report success.
-        if keys + leased == 0 {
-            return Err(Failure::KeyNotFound(show_key(self.source.as_bytes())));
-        }
-        if leased > 0 {
-            let left = format!("not {verb}: {} with a lease", count_keys(leased));
-            if keys == 0 {
-                return Err(Failure::Other(left));
+    /// Writes all batches, and prints the sum of their reports.
+    async fn transfer(&self, mut copying: Copying, verb: Verb) -> Result<(), Failure> {
+        let CopyReport { keys, leased, revision, .. } = self.write_batches(&mut copying, verb).await?;
+        let leased_note = format!("not {verb}: {} with a lease", count_keys(leased));
+        if keys > 0 {
+            if leased > 0 {
+                remark(&leased_note);
             }
-            remark(&left);
+            let text = format!("{verb} {} at revision {revision}", count_keys(keys));
+            self.cluster
+                .output
+                .print(&text, &json!({ "keys": keys, "leased": leased, "revision": revision }))?;
         }
-        let text = format!("{verb} {} at revision {revision}", count_keys(keys));
-        self.cluster.output.print(&text, &json!({ "keys": keys, "leased": leased, "revision": revision }))?;
-        Ok(total)
+        match copying.shortfall() {
+            Some(shortfall) => Err(Failure::Other(shortfall.to_string())),
+            None if keys == 0 => Err(Failure::Other(leased_note)),
+            None => Ok(()),
+        }
     }
 
-    /// Writes one batch after the other, and adds their reports to `total`.
-    async fn write_batches(
-        &self,
-        cluster: &Cluster,
-        mut copying: Copying,
-        verb: Verb,
-        total: &mut CopyReport,
-    ) -> Result<End, WriteError> {
-        let first_key = FirstKey::of(&self.source, copying.revision());
+    /// Writes one batch after the other, and returns the sum of their reports.
+    async fn write_batches(&self, copying: &mut Copying, verb: Verb) -> Result<CopyReport, Failure> {
         let progress = progress::of_keys(&verb.to_string());
         progress::set_total(&progress, copying.keys());
-        while let Some(batch) = copying.advance().await? {
+        let mut total = CopyReport::default();
+        while copying.shortfall().is_none() {
+            let batch = copying.advance().await.map_err(|error| match total.keys {
+                0 => self.explain(error),
+                keys => Failure::Other(format!(
+                    "{verb} {}, but the next batch failed: {error}. To go on, run the command again",
+                    count_keys(keys)
+                )),
+            })?;
+            let Some(batch) = batch else { break };
             progress.inc(batch.keys + batch.leased);
-            *total =
+            total =
                 CopyReport { keys: total.keys + batch.keys, leased: total.leased + batch.leased, ..batch };
-            // A move that has taken a key goes on, because a stop would leave the folder split.
-            let may_give_way = matches!(verb, Verb::Moved) && self.prefix && total.keys == 0;
-            if !may_give_way {
-                continue;
-            }
-            // All keys so far were gone or leased. If some were leased, only a read shows whether others were gone.
-            if total.leased == 0 || first_key.is_gone(cluster).await.map_err(WriteError::NotApplied)? {
-                return Ok(End::Overtaken);
-            }
         }
-        Ok(End::Complete)
+        Ok(total)
     }
 
     fn explain(&self, error: WriteError) -> Failure {
@@ -230,6 +182,17 @@ impl CopyArgs {
         let text = format!("dry run: {} would be {verb}{left}", count_keys(keys));
         output.print(&text, &json!({ "keys": keys, "leased": leased, "dry_run": true }))
     }
+}
+
+/// Reads the whole folder if all its keys have leases.
+async fn has_unleased_key(cluster: &Cluster, folder: &Key) -> Result<bool, RequestError> {
+    let mut listing = cluster.list_keys(folder.as_bytes()).await?;
+    while let Some(items) = listing.next_page().await? {
+        if items.iter().any(|item| item.lease.is_none()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns a warning if only one of the two names is that of a folder. The target takes the place of the source as it is.
