@@ -26,12 +26,13 @@ use crate::cluster_guard::{refuse_withdrawn_lease, ClusterGuard};
 use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::dashboard::{node_report, page};
+use crate::handlers::ambiguity::Ambiguities;
 use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    ambiguity, backup, change_log, copy, early_ack, events, faults, follow, health, history, key_history,
-    leases, list, locks, members, metrics, openapi, quotas, settings, tokens, undo, usage, users, watch,
+    backup, change_log, copy, early_ack, events, faults, follow, health, history, key_history, leases, list,
+    locks, members, metrics, openapi, quotas, settings, tokens, undo, usage, users, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
@@ -83,7 +84,9 @@ impl Router {
         audited.is_open = caller.is_trusted();
         let over_limit = http.extensions().get::<Overload>().copied();
         let cluster_guard = ClusterGuard::of(&http, route, &self.worker.node);
+        let query = http.uri().query();
         let mut ignored = Ignored::default();
+        let mut ambiguities = Ambiguities::find(route, verb, query);
         let answer = async {
             refuse_foreign(&self.worker.shared, route, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
@@ -98,10 +101,17 @@ impl Router {
                 signed_in?;
                 authorize(&self.worker, &caller, access, raw_key)?;
                 self.worker.check_serves(route)?;
-                Ignored::find(route, verb, http.uri().query()).map(|found| ignored = found)
+                Ignored::find(route, verb, query).map(|found| ignored = found)
             };
-            admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
-            let call = Call { http: &http, route, verb, raw_key, started, caller: &caller };
+            let refused = |refusal: Problem| if verb.is_read() { refusal } else { refusal.of_write() };
+            admit.await.map_err(refused)?;
+            let mut call = Call { http: &http, route, verb, raw_key, query, started, caller: &caller };
+            let settled_query;
+            if !ambiguities.is_empty() {
+                // The box keeps the futures of other requests small.
+                settled_query = Box::pin(ambiguities.settle(&self.worker, call)).await.map_err(refused)?;
+                call.query = Some(&settled_query);
+            }
             if !verb.is_read() {
                 return self.change(call, payload).await;
             }
@@ -123,7 +133,7 @@ impl Router {
             guard.name_cluster(response.headers_mut());
         }
         ignored.name_in(response.headers_mut());
-        ambiguity::warn(route, http.uri().query(), response.headers_mut());
+        ambiguities.warn(response.headers_mut());
         if over_limit.is_some() || ends_connection(&http, &caller, response.status()) {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
@@ -155,8 +165,7 @@ impl Router {
     }
 
     async fn wait_and_read(&self, call: Call<'_>) -> Result<Reply, Problem> {
-        let query =
-            call.http.uri().query().filter(|_| matches!(call.route, Route::Key | Route::Kv | Route::List));
+        let query = call.query.filter(|_| matches!(call.route, Route::Key | Route::Kv | Route::List));
         let read = |call| self.read(call);
         match find_changed_since(query)? {
             // Boxed, so that the futures of other requests stay small.

@@ -8,7 +8,6 @@ use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, KeySet, Need};
 
 use crate::audit_log::{name_of_keys, note_names};
-use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Problem};
 use crate::request::history_query::ESCAPED;
@@ -22,7 +21,7 @@ use crate::worker::{Call, Worker};
 pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
     let params = call.params()?;
-    let query = call.http.uri().query();
+    let query = call.query;
     let deadline = call.deadline(worker, &params);
     let (kind, [source, target]) = parse_places(query)?;
     note_names(call.http, vec![name_of_keys(&source), name_of_keys(&target)]);
@@ -53,10 +52,6 @@ pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         return Err(Problem::parameter("to", "overlaps the source: go through a third prefix"));
     }
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
-    let bounds_of = if matches!(source, KeySet::One(_)) { KeyBounds::only } else { KeyBounds::prefix };
-    for name in [kind, "to"] {
-        refuse_ambiguous(worker, &call, name, bounds_of, deadline).await?;
-    }
 
     let node = call.writer(worker);
     let limits = worker.shared.options.limits;

@@ -14,7 +14,8 @@ const VERSIONS_DEFAULT: u64 = 100;
 const VERSIONS_MAX: usize = 1_000;
 
 pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let (params, query) = (call.params()?, call.http.uri().query());
+    let params = call.params()?;
+    let query = call.query;
     let key = find_key(query, "key")?.ok_or_else(|| Problem::parameter("key", "is required"))?;
     call.caller.check(&Need::ReadKey(&key))?;
     let limit = find_limit(query)?;

@@ -8,7 +8,6 @@ use vaultdb_kv::{Consistency, KeyBounds};
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
-use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
 use crate::request::query::find_bytes;
@@ -38,13 +37,10 @@ fn usage(
 /// `PUT` and `DELETE /v1/quotas?prefix=`
 pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let prefix = prefix_of(call.http.uri().query())?;
+    let prefix = prefix_of(call.query)?;
     let quota: Option<Quota> = (call.verb == Verb::Put).then(|| parse(&request.body)).transpose()?;
     if quota == Some(Quota::default()) {
         return Err(Problem::new(Code::InvalidParameter, "a quota needs bytes_max or keys_max"));
-    }
-    if quota.is_some() {
-        refuse_ambiguous(worker, &call, "prefix", KeyBounds::prefix, request.deadline).await?;
     }
     note_names(call.http, vec![prefix.clone()]);
     worker.node.local_read_barrier(Consistency::Linearizable.into(), request.deadline).await?;

@@ -13,7 +13,6 @@ use vaultdb_kv::{
 };
 
 use crate::audit_log::{name_of_keys, note_names};
-use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::handlers::body::{read_body, BodyLimit, NO_BODY};
 use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
 use crate::problem::Problem;
@@ -73,10 +72,6 @@ pub(crate) async fn run(
     };
     drop(body);
     txn.needs().try_for_each(|need| call.caller.check(&need))?;
-    if kind == TxnKind::DeletePrefix {
-        // The box keeps the futures of other transactions small.
-        Box::pin(refuse_ambiguous(worker, &call, "prefix", KeyBounds::prefix, deadline)).await?;
-    }
     call.check_attach(worker, txn.attached_leases(), deadline).await?;
     if worker.shared.edge.audit_log.has_writes() {
         note_names(call.http, txn.operations().filter_map(written_name).collect());
@@ -102,7 +97,7 @@ pub(crate) async fn run(
 }
 
 fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
-    let prefix = ListParams::parse(call.http.uri().query())?.query().prefix;
+    let prefix = ListParams::parse(call.query)?.query().prefix;
     // An unset variable in a script must not delete everything.
     if prefix.is_empty() {
         let reason = "is required and must not be empty; to delete all keys, use POST /v1/txn";
@@ -113,7 +108,7 @@ fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
 
 fn increment(call: &Call<'_>) -> Result<Txn, Problem> {
     let invalid = |_| Problem::parameter("by", "must be an integer of at most 64 bits");
-    let by = find(call.http.uri().query(), "by", |text| decode(text)?.parse().map_err(invalid))?;
+    let by = find(call.query, "by", |text| decode(text)?.parse().map_err(invalid))?;
     Ok(Operation::Increment { key: key_from_path(call.raw_key)?, by: by.unwrap_or(1) }.into())
 }
 

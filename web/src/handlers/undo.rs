@@ -13,7 +13,6 @@ use vaultdb_kv::bulk::Pass;
 use vaultdb_kv::{Consistency, Key, KeyBounds, Need, Revision};
 
 use crate::audit_log::{name_of_keys, note_names};
-use crate::handlers::ambiguity::refuse_ambiguous;
 use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Effect, Problem};
 use crate::request::history_query::{HistoryParams, ESCAPED};
@@ -26,7 +25,7 @@ use crate::worker::{Call, Worker};
 pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
     let deadline = call.deadline(worker, &call.params()?);
-    let range = HistoryParams::parse(call.http.uri().query())?;
+    let range = HistoryParams::parse(call.query)?;
     range
         .prefix
         .as_ref()
@@ -41,10 +40,9 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
             format!("is {to}, which is not after 1970-01-01: check the year"),
         ));
     }
-    let cursor = parse_cursor(call.http.uri().query(), range.after.clone())?;
+    let cursor = parse_cursor(call.query, range.after.clone())?;
     refuse_preconditions(call.http.headers())?;
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
-    refuse_ambiguous(worker, &call, "prefix", KeyBounds::prefix, deadline).await?;
     let wanted = range.clone();
     let resolve = move |history: &History<'_>| wanted.resolve(history);
     let (revisions, times) =

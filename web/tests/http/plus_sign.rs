@@ -1,33 +1,44 @@
 //! A `+` in a parameter, which a library sends for a space and a person for a plus.
 
+use serde_json::{json, Value};
 use vaultdb_kv::Grants;
 
 use crate::server::TestServer;
 
 const KEYS: &str = r#"{"a b/x":"space","a+b/x":"plus","a b+/x":"both","c++/x":"typed","my app/x":"form"}"#;
 
+/// Returns the first value of a listing, and the meaning that its warning names.
+fn first_value(server: &TestServer, query: &str) -> (Value, Option<&'static str>) {
+    let response = server.get(&format!("/v1/kv?{query}"));
+    let meaning =
+        response
+            .header("vault-warning")
+            .map(|text| if text.contains("as a space") { "space" } else { "plus" });
+    (response.ok()["items"][0]["value"].clone(), meaning)
+}
+
 #[test]
-fn a_plus_is_a_space_only_in_a_form_and_otherwise_gets_a_warning() {
+fn a_plus_is_a_space_only_in_a_form_and_always_gets_a_warning() {
     let server = TestServer::start();
     server.post("/key", KEYS).ok();
-    for (prefix, value, warns) in [
-        ("a+b%2F", "space", false),
-        ("a+b%2f", "space", false),
-        ("a%20b/", "space", false),
-        ("a%2Bb%2F", "plus", false),
-        ("a+b%2B", "both", false),
-        ("a%20b+%2F", "both", true),
-        ("a+b", "plus", true),
-        ("c++/", "typed", true),
+    for (prefix, value, meaning) in [
+        ("a+b%2F", "space", Some("space")),
+        ("a+b%2f", "space", Some("space")),
+        ("a%20b/", "space", None),
+        ("a%2Bb%2F", "plus", None),
+        ("a+b%2B", "both", Some("space")),
+        ("a%20b+%2F", "both", Some("plus")),
+        ("a+b", "plus", Some("plus")),
+        ("c++/", "typed", Some("plus")),
+        ("c++%2F", "typed", Some("plus")),
+        ("my+app%2F", "form", Some("space")),
     ] {
-        let answer = server.get(&format!("/v1/kv?prefix={prefix}"));
-        assert_eq!(answer.ok()["items"][0]["value"], value, "{prefix}");
-        assert_eq!(
-            answer.header("vault-warning").is_some_and(|text| text.contains("%20")),
-            warns,
-            "{prefix}"
-        );
+        assert_eq!(first_value(&server, &format!("prefix={prefix}")), (json!(value), meaning), "{prefix}");
     }
+    assert!(
+        server.get("/v1/kv?prefix=c++/&limit=0").header("vault-warning").is_some(),
+        "an error has it, too"
+    );
     assert_eq!(server.get("/v1/kv/a+b%2Fx").body, b"plus", "a path is no form");
     for (text, count) in [("a+b", 3), ("a%20b", 2), ("a%2Bb", 1)] {
         assert_eq!(
@@ -38,13 +49,55 @@ fn a_plus_is_a_space_only_in_a_form_and_otherwise_gets_a_warning() {
 }
 
 #[test]
-fn a_change_is_refused_if_its_other_reading_matches_keys() {
-    let server = TestServer::start();
+fn a_read_of_an_encoded_value_takes_the_other_meaning_if_only_that_has_keys() {
+    let server = TestServer::start().upgraded();
+    let written =
+        server.post("/key", r#"{"me+tag/x":"plus","two  spaces/x":"spaces","my app/x":"form"}"#).ok();
+    assert_eq!(first_value(&server, "prefix=me+tag%2F"), (json!("plus"), Some("plus")));
+    assert_eq!(first_value(&server, "%70refix=two++spaces%2F"), (json!("spaces"), Some("space")));
+    assert_eq!(first_value(&server, "prefix=my+app/"), (Value::Null, Some("plus")), "a typed plus stays one");
+    assert_eq!(server.get("/v1/history?key=me+tag%2Fx").ok()["versions"][0]["value"], "plus");
+    server.delete("/v1/kv/me+tag/x").ok();
+    let revision = &written["revision"];
+    assert_eq!(first_value(&server, &format!("prefix=me+tag%2F&revision={revision}")).0, "plus");
+    assert_eq!(
+        server.get(&format!("/v1/diff?prefix=me+tag%2F&from={revision}")).ok()["changes"][0]["key"],
+        "me+tag/x"
+    );
+}
+
+#[test]
+fn a_change_takes_the_likely_meaning_of_a_new_name() {
+    let server = TestServer::start().upgraded();
     server.post("/key", KEYS).ok();
+    server.post("/v1/copy?prefix=c++%2F&to=g++%2F", "").ok();
+    server.post("/v1/move?prefix=my+app%2F&to=our+app%2F", "").ok();
+    assert_eq!(server.get("/v1/kv/g++/x").body, b"typed");
+    assert_eq!(server.get("/v1/kv/our%20app/x").body, b"form");
+    assert_eq!(server.delete("/v1/kv?prefix=c++%2F").ok()["deleted"], 1);
+}
+
+#[test]
+fn an_undo_is_checked_against_the_keys_that_it_would_change() {
+    let server = TestServer::start().upgraded();
+    let revision = server.post("/key", KEYS).ok()["revision"].clone();
+    let undo = |prefix: &str| server.post(&format!("/v1/undo?prefix={prefix}&to={revision}"), "");
+    server.delete("/v1/kv/a%20b/x").ok();
+    undo("a+b/").problem(400, "invalid_parameter");
+    // The key with a plus exists, but has not changed.
+    assert_eq!(undo("a+b%2F").ok()["parts"][0]["restored"], 1);
+}
+
+#[test]
+fn a_change_is_refused_if_its_other_reading_matches_keys() {
+    let server = TestServer::start().upgraded();
+    server.post("/key", KEYS).ok();
+    server.put("/v1/kv/me+tag/x", "plus").ok();
     for (method, target) in [
         ("DELETE", "/v1/kv?prefix=a+b%2F"),
         ("DELETE", "/v1/kv?prefix=a+b/"),
         ("DELETE", "/v1/kv?prefix=my+app"),
+        ("DELETE", "/v1/kv?prefix=me+tag%2F"),
         ("POST", "/v1/move?prefix=a+b/&to=z/"),
         ("POST", "/v1/copy?key=a+b%2Fx&to=z"),
         ("POST", "/v1/move?key=c++/x&to=a+b/x&overwrite=true"),
@@ -65,4 +118,13 @@ fn no_refusal_reveals_the_keys_of_others() {
     server.post("/key", KEYS).ok();
     let token = server.token("app", Grants { write: vec!["a+b/".into()], ..Grants::default() }, None);
     assert_eq!(server.conn_with(&token).call("DELETE", "/v1/kv?prefix=a+b/", "", None).ok()["deleted"], 1);
+}
+
+#[test]
+fn a_read_takes_the_meaning_to_which_its_caller_has_rights() {
+    let server = TestServer::secure(|_, _| ());
+    server.post("/key", KEYS).ok();
+    let token = server.token("app", Grants { read: vec!["a+b/".into()], ..Grants::default() }, None);
+    let listed = server.conn_with(&token).call("GET", "/v1/kv?prefix=a+b%2F", "", None).ok();
+    assert_eq!(listed["items"][0]["value"], "plus");
 }
