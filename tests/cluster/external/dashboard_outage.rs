@@ -6,7 +6,7 @@ use vaultdb_kv::unix_ms;
 
 use crate::external::dashboard::{flawless, has_large_banner, TEXT};
 use crate::support::browser::{self, Browser, PAGE_LIMIT};
-use crate::support::{eventually, Cluster, Request};
+use crate::support::{eventually, Cluster, Plan, Request};
 
 const NODES: usize = 5;
 
@@ -104,4 +104,28 @@ fn each_leader_change_is_one_event(browser: &mut Browser) {
     );
     let terms: Vec<String> = serde_json::from_value(terms).unwrap();
     assert_eq!(BTreeSet::from_iter(&terms).len(), terms.len(), "{terms:?}");
+}
+
+/// Nothing listens at the HTTP addresses that two nodes advertise, as behind a firewall that lets only Raft pass.
+#[test]
+fn a_node_whose_http_port_is_unreachable_counts_as_up() {
+    let mut cluster = Cluster::prepare(&Plan::nodes(3));
+    let Some(mut browser) = browser::start("the dashboard with blocked ports", &[]) else { return };
+    let join = cluster.join_flag(0);
+    cluster.start_node(0, None);
+    for node in [1, 2] {
+        cluster.nodes[node].flags.push(format!("--advertise-haddr=127.0.0.{}:1", node + 1));
+        cluster.start_node(node, Some(&join));
+    }
+    cluster.wait_formed();
+    browser.open(&format!("http://localhost:{}/", cluster.port(0)));
+    browser.wait_text("#verdict", "node1 and node2 are unreachable over HTTP");
+    browser.wait_text("#verdict-more", "3 of 3 nodes are up. 1 more can fail.");
+    browser.wait_text(".node-card[data-health=degraded] .says", "HTTP port unreachable");
+    assert!(!browser.text("#events").contains("Node down"));
+    flawless(&mut browser, "with blocked ports");
+
+    cluster.kill9(2);
+    browser.wait_text("#verdict", "node2 is down; node1 is unreachable over HTTP");
+    browser.wait_text("#verdict-more", "2 of 3 nodes are up. Writes stop if a voter fails.");
 }

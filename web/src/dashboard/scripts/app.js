@@ -52,8 +52,8 @@
 
   function onFrame(frame) {
     clusterState.apply(frame);
-    events.add(clusterState.nodes());
     const cluster = diagnosis.of(clusterState.nodes());
+    events.add(cluster.nodes);
     summary.show(cluster, frame.keys, traffic.latest());
     firstSteps.show(cluster, frame.keys);
     for (const part of [nodeCards, safeguards, diagram, faults, runbook]) part.show(cluster);

@@ -1,4 +1,6 @@
 // Decides from the nodes' reports who leads, which nodes have a problem, and what to tell the operator. Changes nothing.
+//
+// A node is up if Raft reaches it. Its HTTP port decides only whether the page has a report of it.
 const diagnosis = (() => {
   const GLYPHS = { healthy: '✓', degraded: '!', failed: '✕', down: '✕', waiting: '○' };
   // The trouble of these components is usually not that of the node which reports it.
@@ -13,22 +15,24 @@ const diagnosis = (() => {
   const subject = (nodes) => `${list(names(nodes))} ${nodes.length === 1 ? 'is' : 'are'}`;
   const rejoin = (nodes) => `Start ${list(names(nodes))} with an empty data directory and -join.`;
 
-  // A leader without a quorum does not count. One that does not answer over HTTP does, while a follower hears it.
-  function leaderOf(statuses) {
-    const isConfirmed = ({ cluster: { leader } }, i) => {
-      const own = statuses.find((status) => status.node.name === leader);
-      if (own) return own.node.state === 'leader' && hearsQuorum(own);
-      return memberOf(statuses[i], leader)?.reachable && hearsQuorum(statuses[i]);
+  // Returns the status that says who leads and who is up: the leader's own, or else that of a follower which hears it.
+  // A leader without a quorum does not count.
+  function statusWithLeader(statuses) {
+    const confirmation = (status) => {
+      const { leader } = status.cluster;
+      const own = statuses.find(({ node }) => node.name === leader);
+      if (own) return own.node.state === 'leader' && hearsQuorum(own) && own;
+      return memberOf(status, leader)?.reachable && hearsQuorum(status) && status;
     };
-    return statuses.find(isConfirmed)?.cluster.leader ?? null;
+    return statuses.map(confirmation).find(Boolean);
   }
 
   // The component "cluster" of a node also complains about other nodes (actors/src/health_monitor/checks/cluster.rs).
   // Those problems are shown at the node that has them, or in the headline, so that survivors stay green.
-  function ownPart(part, findings, { leader, absent }) {
+  function ownPart(part, findings, { leader, notUp }) {
     if (part.name !== 'cluster' || part.state !== 'degraded' || findings.length === 0) return part;
     const own = findings.filter(({ kind, peers }) => {
-      if (kind === 'unreachable') return !peers.every((peer) => absent.includes(peer));
+      if (kind === 'unreachable') return !peers.every((peer) => notUp.includes(peer));
       if (kind === 'no_leader') return leader !== null;
       return kind !== 'lagging';
     });
@@ -40,8 +44,13 @@ const diagnosis = (() => {
     const isLeader = name === context.leader;
     const parts = report.last_status?.health.components.map((part) => ownPart(part, report.findings, context)) ?? [];
     const member = memberOf(context.status, name);
-    const view = { name, report, status, member, parts, isLeader, isCutOff: context.absent.includes(name) };
-    if (!status) return { ...view, role: 'down', health: 'down', isForeign: report.foreign };
+    const isUp = !context.notUp.includes(name);
+    const view = { name, report, status, member, parts, isLeader, isCutOff: !isUp };
+    if (!status && !isUp) return { ...view, role: 'down', health: 'down', isForeign: report.foreign };
+    if (!status) {
+      const role = isLeader ? 'leader' : member.role === 'voter' ? 'follower' : member.role;
+      return { ...view, role, health: 'degraded', problem: 'HTTP port unreachable', isPortUnreachable: true, lag: member.lag_entries ?? null };
+    }
     const unhealthy = parts.filter((part) => part.state !== 'healthy');
     const isSecond = unhealthy.some((part) => part.name === 'identity' && part.state === 'failed');
     const isBehind = context.lagging.includes(name);
@@ -85,8 +94,13 @@ const diagnosis = (() => {
       return { state: 'failed', title: `${second.name} has bootstrapped a second cluster`, advice, hasQuorum: true };
     }
     const foreign = down.filter((node) => node.isForeign);
-    const problems = [[foreign, 'in another cluster'], [down.filter((node) => !node.isForeign), 'down'], [unhealthy, 'unhealthy']]
-      .filter(([some]) => some.length).map(([some, state]) => `${subject(some)} ${state}`);
+    const states = [
+      [foreign, 'in another cluster'],
+      [down.filter((node) => !node.isForeign), 'down'],
+      [nodes.filter((node) => node.isPortUnreachable), 'unreachable over HTTP'],
+      [unhealthy, 'unhealthy'],
+    ];
+    const problems = states.filter(([some]) => some.length).map(([some, state]) => `${subject(some)} ${state}`);
     const parts = nodes.filter((node) => node.status).flatMap((node) => node.parts);
     const isPromoted = nodes.some((node) => node.status?.follow.phase === 'none' && node.status.follow.problem);
     const titles = isPromoted ? { ...SHARED_PROBLEMS, follow: 'The former source is still written to' } : SHARED_PROBLEMS;
@@ -94,7 +108,8 @@ const diagnosis = (() => {
       if (parts.some((part) => part.name === name && part.state !== 'healthy')) problems.push(problems.length ? title.toLowerCase() : title);
     }
     if (problems.length) {
-      const advice = `${nodes.length - down.length} of ${nodes.length} nodes are up. ${spare > 0 ? `${spare} more can fail.` : margin}`;
+      const up = nodes.filter((node) => !node.isCutOff);
+      const advice = `${up.length} of ${nodes.length} nodes are up. ${spare > 0 ? `${spare} more can fail.` : margin}`;
       return { state: 'degraded', title: problems.join('; '), advice: foreign.length ? `${rejoin(foreign)} ${advice}` : advice };
     }
     if (nodes.length > 1) return { state: 'healthy', title: `All ${nodes.length} nodes are healthy`, advice: margin };
@@ -104,18 +119,23 @@ const diagnosis = (() => {
   function of(reports) {
     const statuses = reports.map((report) => report.status).filter(Boolean)
       .sort((a, b) => b.cluster.term - a.cluster.term || b.raft.last_log - a.raft.last_log);
-    const leader = leaderOf(statuses);
+    const confirmed = statusWithLeader(statuses);
+    const leader = confirmed?.cluster.leader ?? null;
     const leaderStatus = statuses.find((status) => status.node.name === leader);
-    const status = leaderStatus ?? statuses[0];
-    const absent = names(reports.filter((report) => !report.status || memberOf(leaderStatus, report.name)?.reachable === false));
+    const status = confirmed ?? statuses[0];
+    // Without a leader, no node speaks for the others. A node that responds then counts as up, because starting it would not help.
+    const isUp = (report) => {
+      const member = memberOf(status, report.name);
+      return member?.reachable || (Boolean(report.status) && (!leader || !member));
+    };
+    const notUp = names(reports.filter((report) => !isUp(report)));
     const voters = votersOf(status);
-    const missing = voters.filter((voter) => absent.includes(voter.name) && !voter.reachable)
-      .sort((a, b) => absent.indexOf(a.name) - absent.indexOf(b.name));
+    const missing = notUp.flatMap((name) => voters.filter((voter) => voter.name === name && !voter.reachable));
     // Voters that may still fail; negative if the quorum is lost.
     const spare = voters.length - missing.length - majority(voters);
     const leaderFindings = reports.find((report) => report.status && report.name === leader)?.findings;
     const lagging = leaderFindings?.find(({ kind }) => kind === 'lagging')?.peers ?? [];
-    const nodes = reports.map((report) => nodeView(report, { leader, leaderStatus, status, absent, lagging }));
+    const nodes = reports.map((report) => nodeView(report, { leader, leaderStatus, status, notUp, lagging }));
     const cluster = { nodes, leader, status, voters, missing, spare };
     return { ...cluster, verdict: leader ? verdictWithLeader(cluster) : verdictWithoutLeader(cluster) };
   }

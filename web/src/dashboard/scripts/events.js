@@ -43,9 +43,11 @@ const events = (() => {
   const isProblem = (event) => ['warn', 'bad'].includes(kindOf(event)[1]);
 
   // A node cannot report that it is down, so the page adds these events.
-  function reachability({ name, reachable, unreachable_since_ms: sinceMs, reason, never_seen: isEarlier }) {
-    if (reachable !== downSince.has(name)) return [];
-    if (!reachable) {
+  function reachability({ name, health, report }) {
+    const { unreachable_since_ms: sinceMs, reason, never_seen: isEarlier } = report;
+    const isDown = health === 'down';
+    if (isDown === downSince.has(name)) return [];
+    if (isDown) {
       downSince.set(name, sinceMs);
       return [{ time_ms: sinceMs, what: 'unreachable', detail: `${isEarlier ? 'at this time or earlier: ' : ''}${reason}` }];
     }
@@ -97,7 +99,7 @@ const events = (() => {
 
   function add(nodes) {
     for (const node of nodes) {
-      for (const event of [...node.events, ...reachability(node)]) {
+      for (const event of [...node.report.events, ...reachability(node)]) {
         const id = `${node.name}/${event.time_ms}/${event.seq ?? event.what}`;
         known.set(id, { ...event, id, node: node.name });
       }

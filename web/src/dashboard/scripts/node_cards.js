@@ -1,4 +1,4 @@
-// A card for each node. Healthy components share one line, and a node that is down shows its last known state.
+// A card for each node. Healthy components share one line, and a node that does not respond shows its last known state.
 const nodeCards = (() => {
   const { count, plural, span } = format;
 
@@ -16,7 +16,7 @@ const nodeCards = (() => {
     const last = report.last_status;
     setAttribute(card, 'data-health', node.health);
     setAttribute(role, 'data-role', node.role);
-    setText(role, !status && last ? `was ${last.node.state}` : node.role);
+    setText(role, node.health === 'down' && last ? `was ${last.node.state}` : node.role);
     setText(says, `${diagnosis.GLYPHS[node.health]} ${healthText(node)}`);
     setText(since, status || report.never_seen ? '' : `since ${format.dateTime(report.unreachable_since_ms)}`);
     showFacts(facts, factsOf(node));
@@ -33,8 +33,8 @@ const nodeCards = (() => {
     }
   }
 
-  function healthText({ status, report, problem, isForeign }) {
-    if (status) return problem || 'Healthy';
+  function healthText({ health, report, problem, isForeign }) {
+    if (health !== 'down') return problem || 'Healthy';
     if (isForeign) return 'In another cluster';
     return `Down for ${report.never_seen ? 'at least ' : ''}${span(clusterState.now() - report.unreachable_since_ms)}`;
   }
