@@ -1,6 +1,6 @@
-//! Computes the changes and answers of a batch of entries before anything is written.
+//! Computes the changes and the responses of a batch of entries before anything is written.
 //!
-//! Deterministic: depends only on the state and the entries, so that every node gives the same answers.
+//! Invariant: the evaluation depends only on the state and the entries, so every node computes the same responses.
 
 use std::sync::Arc;
 
@@ -26,10 +26,10 @@ use crate::state::state_hash::{Checkpoint, StateHash};
 use crate::state::timeline::Origin;
 use crate::types::{LogId, Op};
 
-/// No further entry joins a batch with this many bytes of events. A small command can copy or delete far more than it contains.
+/// A batch ends once its events have this size. The events count, because a small command can copy or delete far more than it contains.
 const EVENT_BYTES_MAX: u64 = 8 << 20;
 
-/// Returns one answer for each entry that fits into the batch. The first one always does.
+/// Evaluates entries until the batch is full, and returns their changes and one response for each. The first entry always fits.
 pub(super) fn evaluate<'b, 'e>(
     before: &'b Metadata,
     limits: &IdempotencyLimits,
@@ -45,60 +45,49 @@ pub(super) fn evaluate<'b, 'e>(
     };
     let mut evaluation = Evaluation { before, limits, keys, changes, last_author: None };
     let mut term = before.terms.last_term();
-    let mut answers = Vec::with_capacity(entries.len());
+    let mut responses = Vec::with_capacity(entries.len());
     let mut previous = before.applied.log_id;
     let bytes_max = evaluation.keys.written_bytes() + EVENT_BYTES_MAX;
     for (log_id, op) in entries {
         let may_be_large = || matches!(op, Op::Command(command) if large_txn::may_be_large(command));
+        // The changes can hold only one set of bulk files, so an entry that has written files ends the batch.
         let is_full = evaluation.keys.written_bytes() >= bytes_max || evaluation.changes.bulk.is_some();
-        if is_full || (!answers.is_empty() && may_be_large()) {
+        // A transaction that may not fit into memory must come first in its batch.
+        let needs_new_batch = !responses.is_empty() && may_be_large();
+        if is_full || needs_new_batch {
             break;
         }
-        if previous.is_some_and(|previous| log_id.index <= previous.index || log_id.term < previous.term) {
+
+        let is_out_of_order =
+            previous.is_some_and(|previous| log_id.index <= previous.index || log_id.term < previous.term);
+        if is_out_of_order {
             return Err(
                 StorageError::refused(format!("entry {log_id:?} does not follow {previous:?}")).into()
             );
         }
         previous = Some(*log_id);
         evaluation.changes.log_id = *log_id;
+        // The first index of each term is stored, so that the node can later tell whether a given entry was committed.
         if term.is_none_or(|term| term < log_id.term) {
             term = Some(log_id.term);
             evaluation.changes.terms.push((log_id.term, log_id.index));
         }
-        let first_event = evaluation.keys.events.len();
-        evaluation.keys.copied_bytes = 0;
-        evaluation.keys.author = None;
-        let answer = evaluation.apply(op)?;
-        let (keys, Changes { idempotency, hash, checkpoints, bulk, .. }) =
-            (&mut evaluation.keys, &mut evaluation.changes);
-        hash.add_entry(*log_id, op, &answer, keys.revision, idempotency.clock.elapsed_ms);
-        for event in &keys.events[first_event..] {
-            hash.add_event(event, keys.overlay.values.of(&event.record), &answer.result);
-        }
-        if !keys.postponed.is_empty() {
-            let add_to_hash = |event: &_, value: &_| hash.add_event(event, value, &answer.result);
-            *bulk = Some(large_txn::write_postponed(keys, add_to_hash)?);
-        } else if !keys.incomplete.is_empty() {
-            *bulk = Some(keys.write_events()?);
-        }
-        // One transaction may take the last key from a lease and attach another, so this comes after all writes of the entry.
-        keys.leases.end_abandoned();
-        if Checkpoints::is_due(log_id.index) {
-            checkpoints.push(Checkpoint { index: log_id.index, version: keys.version, hash: *hash });
-        }
-        answers.push(answer);
-        if matches!(op, Op::Command(command) if large_txn::is_alone(command)) {
+
+        responses.push(evaluation.evaluate_entry(*log_id, op)?);
+        let ends_batch = matches!(op, Op::Command(command) if large_txn::is_alone(command));
+        if ends_batch {
             break;
         }
     }
-    // The sizes are measured again after the quotas may have changed, and after any command for a standby, which does not need them.
+    // The sizes of the quotas are dropped if the quotas may have changed, or after a command for a standby, which does not need them.
+    // They are measured again when they are needed.
     if evaluation.changes.settings.is_none() && evaluation.changes.follow.is_none() {
         evaluation.changes.quota_sizes = evaluation.keys.quotas.sizes();
     }
-    Ok((evaluation.keys.finish(evaluation.changes), answers))
+    Ok((evaluation.keys.finish(evaluation.changes), responses))
 }
 
-/// A refusal is the result of its entry, not a failure of the batch.
+/// Turns a refusal into the result of its entry, so that it does not fail the whole batch.
 fn or_refused(result: Result<ApplyResult, ReadFailure>) -> Result<ApplyResult, ReadFailure> {
     match result {
         Err(ReadFailure::Refused(refusal)) => Ok(ApplyResult::Refused(refusal)),
@@ -106,17 +95,54 @@ fn or_refused(result: Result<ApplyResult, ReadFailure>) -> Result<ApplyResult, R
     }
 }
 
+/// A batch that is being evaluated. Each entry sees the state before the batch, with the changes of the earlier entries on top.
 struct Evaluation<'b, 'e> {
     before: &'b Metadata,
     limits: &'b IdempotencyLimits,
     keys: KeyWrites<'b>,
-    /// All besides the keys.
+    /// The changes to everything but the keys and the leases.
     changes: Changes<'e>,
-    /// Most entries of a batch have the author of the one before, and so share its name.
+    /// The last author and its name. Consecutive entries mostly have the same author, and then share one copy of the name.
     last_author: Option<(&'e Author, Option<AuthorName>)>,
 }
 
 impl<'b, 'e> Evaluation<'b, 'e> {
+    /// Applies one entry, and adds it and its events to the state hash.
+    fn evaluate_entry(&mut self, log_id: LogId, op: &'e Op) -> Result<Applied, ReadFailure> {
+        let first_event = self.keys.events.len();
+        self.keys.copied_bytes = 0;
+        self.keys.author = None;
+        let response = self.apply(op)?;
+
+        // The replicas compare this hash to notice that their states differ.
+        let keys = &mut self.keys;
+        let Changes { idempotency, hash, checkpoints, bulk, .. } = &mut self.changes;
+        hash.add_entry(log_id, op, &response, keys.revision, idempotency.clock.elapsed_ms);
+        for event in &keys.events[first_event..] {
+            hash.add_event(event, keys.overlay.values.of(&event.record), &response.result);
+        }
+
+        // Events that do not fit into memory go to files, which the engine takes over when the batch is written.
+        if !keys.postponed.is_empty() {
+            let add_to_hash = |event: &_, value: &_| hash.add_event(event, value, &response.result);
+            *bulk = Some(large_txn::write_postponed(keys, add_to_hash)?);
+        } else if !keys.incomplete.is_empty() {
+            *bulk = Some(keys.write_events()?);
+        }
+        debug_assert!(
+            keys.postponed.is_empty() && keys.incomplete.is_empty(),
+            "an entry has left unwritten events"
+        );
+
+        // One transaction may take the last key from a lease and attach another, so leases end only after all writes of the entry.
+        keys.leases.end_abandoned();
+        if Checkpoints::is_due(log_id.index) {
+            checkpoints.push(Checkpoint { index: log_id.index, version: keys.version, hash: *hash });
+        }
+        Ok(response)
+    }
+
+    /// Makes the changes of one entry, and returns its response.
     fn apply(&mut self, op: &'e Op) -> Result<Applied, ReadFailure> {
         match op {
             Op::Blank => {}
@@ -124,15 +150,15 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 self.changes.membership = Some((self.changes.log_id, membership.clone()))
             }
             Op::Command(command) if self.is_following() && command.is_refused_while_following() => {
-                // Later commands of the leader's batch have this time.
+                // The clock advances despite the refusal, because the later commands of the leader's batch rely on this time.
                 if let Command::Timed { unix_ms, .. } = **command {
                     self.advance_time(unix_ms);
                 }
-                return Ok(self.answer(ApplyResult::Refused(Refusal::Following)));
+                return Ok(self.response(ApplyResult::Refused(Refusal::Following)));
             }
             Op::Command(command) => return self.apply_command(command),
         }
-        Ok(self.answer(ApplyResult::None))
+        Ok(self.response(ApplyResult::None))
     }
 
     fn apply_command(&mut self, command: &'e Command) -> Result<Applied, ReadFailure> {
@@ -143,7 +169,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 id: registration::register(self.before, &mut self.changes, name, instance, addr),
             },
             Command::AdvanceRevision { by } => {
-                // The source does not have the next revision.
+                // The new revision is not one of the source's, so a standby must stop following.
                 self.follow_writes().stop();
                 self.keys.skip_revisions(*by);
                 self.begin_timeline();
@@ -163,8 +189,9 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             Command::Authored { author, command } => {
                 let tokens = self.changes.tokens.as_ref().unwrap_or(&self.before.tokens);
                 if !is_allowed(author, command, tokens, &self.keys)? {
-                    return Ok(self.answer(ApplyResult::Refused(Refusal::Denied)));
+                    return Ok(self.response(ApplyResult::Refused(Refusal::Denied)));
                 }
+                // The cached name is kept only while the author stays the same.
                 self.last_author.take_if(|(last, _)| *last != author);
                 let (_, name) = self.last_author.get_or_insert_with(|| (author, author.name(tokens)));
                 self.keys.author.clone_from(name);
@@ -181,6 +208,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             Command::ExpireHistory { revision } => self.compact(*revision),
             Command::Follow(command) => self.follow(command)?,
             Command::RevokeLease { id } => or_refused(self.leases().revoke(*id))?,
+            // Only the leader that has measured the time of the leases may update them.
             Command::UpdateLeases { term, .. } if *term != self.changes.log_id.term => ApplyResult::None,
             Command::UpdateLeases { updates, .. } => {
                 self.leases().update(updates).map(|()| ApplyResult::None)?
@@ -188,13 +216,16 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             Command::SetEtcdAddress { name, address } => self.set_etcd_address(name, address),
             Command::ChangeSettings(change) => self.change_settings(change),
         };
-        Ok(self.answer(result))
+        Ok(self.response(result))
     }
 
     fn change_settings(&mut self, change: &SettingsChange) -> ApplyResult {
         let settings = self.changes.settings.get_or_insert_with(|| self.before.settings.clone());
-        if matches!(change, SettingsChange::SetQuota { prefix, quota: Some(_), .. } if !settings.quotas.has_room_for(prefix))
-        {
+        let exceeds_quota_count = match change {
+            SettingsChange::SetQuota { prefix, quota: Some(_), .. } => !settings.quotas.has_room_for(prefix),
+            _ => false,
+        };
+        if exceeds_quota_count {
             return ApplyResult::Refused(Refusal::TooManyQuotas);
         }
         Arc::make_mut(settings).apply(change);
@@ -218,6 +249,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         let compacted = |keys: &KeyWrites<'_>| keys.history.map(|history| history.compacted);
         let old = compacted(&self.keys);
         let outcome = self.follow_writes().apply(command)?;
+        // A copy or a forced promotion skips revisions, so the history begins anew.
         if compacted(&self.keys) != old {
             self.begin_timeline();
         }
@@ -230,9 +262,10 @@ impl<'b, 'e> Evaluation<'b, 'e> {
 
     fn raise_version(&mut self, to: u32) -> Result<(), ReadFailure> {
         let from = self.keys.version;
-        // An earlier leader may have proposed the same.
+        // An earlier leader may already have proposed this version or a later one.
         if to > from {
-            (self.changes.version, self.keys.version) = (Some(to), to);
+            self.changes.version = Some(to);
+            self.keys.version = to;
         }
         if from == version::UNSET && to >= version::HASH_RESTART {
             self.changes.hash = StateHash::default();
@@ -243,6 +276,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         Ok(())
     }
 
+    /// Advances the time of the history to a reading of the leader's clock.
     fn advance_time(&mut self, reading_ms: u64) {
         let Some(history) = &mut self.keys.history else { return };
         // No event tells the time of the revision at which the history of an upgraded store begins.
@@ -273,7 +307,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         }
     }
 
-    /// Only reads depend on the origin, so this needs no cluster version.
+    /// Records the current revision and time as the origin of the timeline. Only reads depend on it, so it needs no cluster version.
     fn begin_timeline(&mut self) {
         let Some(history) = self.keys.history.filter(|history| history.time_ms > 0) else { return };
         let timeline = self.changes.timeline.as_ref().unwrap_or(&self.before.timeline);
@@ -281,8 +315,9 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         self.changes.timeline = Some(timeline.beginning_at(origin).into());
     }
 
-    /// A copy to be changed, which this batch makes at most once.
+    /// Returns the tokens for a change. The batch copies them at most once.
     fn tokens(&mut self) -> &mut Tokens {
+        // The change may alter the name of the cached author.
         self.last_author = None;
         Arc::make_mut(self.changes.tokens.get_or_insert_with(|| self.before.tokens.clone()))
     }
@@ -291,11 +326,11 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         LeaseWrites { keys: &mut self.keys, log_index: self.changes.log_id.index }
     }
 
-    fn answer(&self, result: ApplyResult) -> Applied {
+    fn response(&self, result: ApplyResult) -> Applied {
         Applied { revision: self.keys.revision, result }
     }
 
-    /// A repeated request gets its first answer.
+    /// Applies a write at most once per idempotency key. A repeated request gets the response to the first one.
     fn write_once(&mut self, conditional: &'e ConditionalWrite) -> Result<Applied, ReadFailure> {
         let Some(attempt) = &conditional.attempt else { return self.write_if(conditional) };
         let LogId { term, index } = self.changes.log_id;
@@ -304,15 +339,16 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         let known = self.changes.idempotency.find(before, attempt);
         match known.filter(|_| !failpoint::is_on("attempt-forgotten")) {
             Some(record) if record.fingerprint == attempt.fingerprint => Ok(record.answer.clone()),
-            Some(_) => Ok(self.answer(ApplyResult::IdempotencyKeyReused)),
+            Some(_) => Ok(self.response(ApplyResult::IdempotencyKeyReused)),
             None => {
-                let answer = self.write_if(conditional)?;
-                self.changes.idempotency.add(before, self.limits, index, attempt, &answer);
-                Ok(answer)
+                let response = self.write_if(conditional)?;
+                self.changes.idempotency.add(before, self.limits, index, attempt, &response);
+                Ok(response)
             }
         }
     }
 
+    /// Applies a write if its conditions hold and the quotas allow it. A transaction has its own comparisons and checks.
     fn write_if(&mut self, conditional: &'e ConditionalWrite) -> Result<Applied, ReadFailure> {
         let conditions: &[Condition] = match failpoint::is_on("condition-ignored") {
             true => &[],
@@ -339,10 +375,10 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             }
             (None, Write::SetLeased { pairs, lease }) => or_refused(self.leases().set(pairs, lease))?,
         };
-        Ok(self.answer(result))
+        Ok(self.response(result))
     }
 
-    /// `None` if all conditions hold for all keys, as of this point of the batch.
+    /// Returns the failure of the first key that does not meet the conditions at this point of the batch, or `None` if all keys do.
     fn failed_condition<'k>(
         &self,
         conditions: &[Condition],
@@ -374,7 +410,7 @@ fn is_allowed(
     let Some(principal) = confirm_author(author, tokens, command) else { return Ok(false) };
     let rules = LeaseRules { tokens, mode: author.mode() };
     let (wanted, ids) = LeaseUse::of(command);
-    // The command itself reports a lease that does not exist. One that is ending loses its keys anyway.
+    // A lease that does not exist is skipped, because the command itself reports it. A lease that is ending loses its keys anyway.
     for lease in ids.into_iter().filter_map(|id| keys.leases.get(id)).filter(|lease| !lease.is_ending()) {
         let stored = keys.overlay.stored;
         let read = |range: LeaseKeyRange<'_>| stored.engine()?.lease_keys(range, stored.may_wait);
@@ -407,7 +443,7 @@ fn confirm_author(author: &Author, tokens: &Tokens, command: &Command) -> Option
 }
 
 fn may_run(user: &Principal, command: &Command) -> bool {
-    // The outcome of a condition tells the revision of its key.
+    // The outcome of a condition reveals the revision of its key, so a conditional write also needs the right to read.
     let reads = matches!(command, Command::ConditionalWrite(write) if !write.conditions.is_empty());
     let may_write =
         |key: &Key| user.allows(&Need::WriteKey(key)) && (!reads || user.allows(&Need::ReadKey(key)));

@@ -1,4 +1,4 @@
-//! What the commands of a following cluster do (ADR 33).
+//! Applies the commands by which a standby follows its source (ADR 33).
 //!
 //! Invariant: while a cluster follows, its revision is one of its source's, and only these commands change keys and leases.
 
@@ -16,12 +16,12 @@ use super::staged_parts::{Checked, Extended, StagedParts, REVISION_MAX};
 use crate::error::ReadFailure;
 use crate::state::changes::{Changes, Metadata};
 
-/// That of a store which was never written to, here and in etcd.
+/// The revision of a store that was never written to, both in VaultDB and in etcd.
 const UNUSED: Revision = 1;
 
 type Outcome = Result<FollowOutcome, ReadFailure>;
 
-/// Such a step reads the engine itself or writes files, so it has a batch of its own.
+/// Returns whether a step needs a batch of its own, because it reads the engine directly or writes files.
 pub(super) fn is_alone(step: &FollowStep) -> bool {
     matches!(
         step,
@@ -34,7 +34,7 @@ pub(super) fn is_alone(step: &FollowStep) -> bool {
     )
 }
 
-/// The writes of one log entry.
+/// Applies the follow command of one log entry.
 pub(super) struct FollowWrites<'w, 's, 'e> {
     pub(super) keys: &'w mut KeyWrites<'s>,
     pub(super) changes: &'w mut Changes<'e>,
@@ -48,6 +48,7 @@ impl FollowWrites<'_, '_, '_> {
             self.keys.overlay.stored.check_may_wait()?;
         }
         let state = self.state().clone();
+        // A command of another epoch was proposed before the last start, pause or promotion.
         if *epoch != state.epoch || self.keys.version < version::FOLLOWING {
             return Ok(FollowOutcome::Stale);
         }
@@ -57,12 +58,13 @@ impl FollowWrites<'_, '_, '_> {
             return self.start(state.following.as_ref(), source, *source_revision, taken_after(step, &state));
         }
         match &state.following {
-            Some(following) => self.go_on(&state, following, step),
+            Some(following) => self.apply_step(&state, following, step),
             None => Ok(FollowOutcome::Stale),
         }
     }
 
-    fn go_on(&mut self, state: &FollowState, following: &Following, step: &FollowStep) -> Outcome {
+    /// Applies a step in a cluster that already follows. A step that expects another revision or staging area is stale.
+    fn apply_step(&mut self, state: &FollowState, following: &Following, step: &FollowStep) -> Outcome {
         let current = self.keys.revision;
         let staged = |sequence| {
             state
@@ -114,7 +116,7 @@ impl FollowWrites<'_, '_, '_> {
         Ok(FollowOutcome::Done)
     }
 
-    /// Does nothing in a cluster that does not follow.
+    /// Stops following. A standby that has a copy pauses, and one without a copy becomes an ordinary cluster again.
     pub(super) fn stop(&mut self) {
         match self.state().following.as_ref().map(|following| following.has_copy) {
             None => {}
@@ -140,7 +142,7 @@ impl FollowWrites<'_, '_, '_> {
         let resumed = old.filter(|old| old.source.cluster_id == source.cluster_id);
         let has_copy = old.is_some_and(|old| old.has_copy);
         let is_behind = match old {
-            // Otherwise the cluster may have gone on since the source was asked.
+            // Only a paused standby is compared. A running one may have advanced since the source reported its revision.
             Some(old) if has_copy => old.pause.is_some() && source_revision < current,
             Some(_) | None => source_revision <= current && (source_revision, current) != (UNUSED, UNUSED),
         };
@@ -179,7 +181,8 @@ impl FollowWrites<'_, '_, '_> {
     }
 
     fn has_keys(&self) -> Result<bool, ReadFailure> {
-        let (all, mut has_keys) = (KeySet::Range(KeyBounds::default()), false);
+        let all = KeySet::Range(KeyBounds::default());
+        let mut has_keys = false;
         self.keys.overlay.stored.scan_records(&all, self.keys.revision.into(), false, &mut |_, _, _| {
             has_keys = true;
             Ok(false)
@@ -187,7 +190,7 @@ impl FollowWrites<'_, '_, '_> {
         Ok(has_keys)
     }
 
-    /// What is staged may be from a source that has changed its history, so it is discarded.
+    /// Pauses the standby. The staged changes are discarded, because the source may have changed its history since it sent them.
     fn pause(&mut self, pause: Pause) {
         let old = self.following().clone();
         self.begin_epoch(Some(Following { pause: Some(pause), staging: None, problem: None, ..old }));
@@ -198,7 +201,8 @@ impl FollowWrites<'_, '_, '_> {
             self.discard();
         }
         let state = self.state_mut();
-        (state.epoch, state.following) = (state.epoch + 1, following);
+        state.epoch += 1;
+        state.following = following;
     }
 
     fn begin_staging(&mut self, has_copy: bool, revision: Revision, kind: StagingKind) -> FollowOutcome {
@@ -222,7 +226,7 @@ impl FollowWrites<'_, '_, '_> {
         FollowOutcome::Done
     }
 
-    /// `None` if the command expects another staging area.
+    /// Stores checked changes in the staging area. `checked` is `None` if the command expects another staging area.
     fn extend(&mut self, checked: Option<Checked>) -> Outcome {
         Ok(match checked.transpose()? {
             None => FollowOutcome::Stale,
@@ -235,19 +239,22 @@ impl FollowWrites<'_, '_, '_> {
         })
     }
 
+    /// Writes all staged changes to the keys in one atomic step.
     fn commit(&mut self, parts: &StagedParts<'_>) -> Outcome {
-        let (staging, mut copied_records) = (parts.staging, self.state().copied_records);
-        let (stored, revision) = (self.keys.overlay.stored, staging.revision);
+        let staging = parts.staging;
+        let mut copied_records = self.state().copied_records;
+        let stored = self.keys.overlay.stored;
+        let revision = staging.revision;
         if revision < staging.needed_revision() {
             return Ok(FollowOutcome::Invalid);
         }
         let is_copy = staging.kind != StagingKind::Revision && revision > self.keys.revision;
         let mut write = LargeWrite::begin(self.keys, revision)?;
-        parts.read(stored, |part| {
+        parts.read(stored, |batch| {
             if !is_copy {
-                return write.add_events(part);
+                return write.add_events(batch);
             }
-            for change in part {
+            for change in batch {
                 write.add_copied(change, copied_records)?;
                 copied_records += 1;
             }
@@ -255,10 +262,11 @@ impl FollowWrites<'_, '_, '_> {
         })?;
         self.changes.bulk = write.finish()?;
         if is_copy {
-            // Compacts the history.
+            // A copy has no events, so the history is compacted up to its revision.
             self.keys.skip_revisions(0);
             let state = self.state_mut();
-            (state.copied_at, state.copied_records) = (revision, copied_records);
+            state.copied_at = revision;
+            state.copied_records = copied_records;
         }
         self.following().has_copy = true;
         self.discard();
@@ -268,7 +276,9 @@ impl FollowWrites<'_, '_, '_> {
     fn apply_revisions(&mut self, until: Revision, changes: &[KeyChange]) -> Outcome {
         let after = self.keys.revision;
         let revisions = changes.iter().map(|change| change.revision);
-        if ![after + 1].into_iter().chain(revisions).chain([until, REVISION_MAX]).is_sorted() {
+        // The changes must be in order, and lie between the next revision and `until`.
+        let is_in_order = [after + 1].into_iter().chain(revisions).chain([until, REVISION_MAX]).is_sorted();
+        if !is_in_order {
             return Ok(FollowOutcome::Invalid);
         }
         let outcome = source_changes::apply_revisions(self.keys, changes)?;
@@ -282,13 +292,15 @@ impl FollowWrites<'_, '_, '_> {
     }
 
     fn set_leases(&mut self, source_leases: &[SourceLease]) -> FollowOutcome {
-        let (leases, log_index) = (&mut self.keys.leases, self.changes.log_id.index);
+        let leases = &mut self.keys.leases;
+        let log_index = self.changes.log_id.index;
         let time_ms = self.keys.history.map_or(0, |history| history.time_ms);
         let new = source_leases.iter().filter(|(id, ttl)| ttl.is_some() && leases.get(*id).is_none());
         if !leases.has_room_for_leases(new.count()) {
             return FollowOutcome::TooManyLeases;
         }
         for &(id, ttl) in source_leases {
+            // A lease without a TTL has ended in the source. It stays here until the deletes of its keys have arrived.
             match (ttl, leases.get(id).cloned()) {
                 (Some(ttl), Some(known)) if known.terms.ttl == ttl && !known.is_ending() => {}
                 (Some(ttl), _) => leases.put(Lease::new(LeaseTerms::of_source(id, ttl), time_ms, log_index)),
@@ -341,7 +353,7 @@ impl FollowWrites<'_, '_, '_> {
         self.changes.follow.as_ref().unwrap_or(&self.before.follow)
     }
 
-    /// A batch that calls this cannot be buffered.
+    /// Returns the state for a change. The engine cannot buffer a batch that has called this.
     fn state_mut(&mut self) -> &mut FollowState {
         Arc::make_mut(self.changes.follow.get_or_insert_with(|| self.before.follow.clone()))
     }
@@ -354,7 +366,7 @@ impl FollowWrites<'_, '_, '_> {
     }
 }
 
-/// After a start. The tokens that were taken before it still count as taken.
+/// Returns the credentials that count as taken from the source after a start. The tokens that were taken before it are among them.
 fn taken_after(start: &FollowStep, state: &FollowState) -> Option<Arc<TakenCredentials>> {
     let FollowStep::StartWithCredentials { has_passwords, .. } = *start else {
         return state.taken().cloned();

@@ -29,10 +29,10 @@ use crate::usage::report::{UsageReport, UsageRequest};
 use crate::usage::tally;
 use crate::usage::writes::RecentWrites;
 
-/// Ranges of one transaction that are read on a thread that must not wait.
+/// The number of ranges that one transaction may read on a thread that must not wait.
 const QUICK_RANGES_MAX: usize = 2;
 
-/// The history up to the revision that was applied when this was created. For one request, not to be kept.
+/// The history up to the revision that was applied when this value was created. It serves one request and must not be kept.
 pub struct History<'s> {
     state: &'s StoreState,
     reader: Reader,
@@ -41,11 +41,11 @@ pub struct History<'s> {
     timeline: Arc<Timeline>,
 }
 
-/// When compacted history is removed.
+/// The condition under which compacted history is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cleanup {
-    /// If it is at least as large as the rest, which has to be read. This keeps the work per write constant. Also if the disk
-    /// is short of room, because small events may keep large values that they have replaced.
+    /// Removes it if it is at least as large as the remaining history, which has to be read. This keeps the work per write constant. It is
+    /// also removed if the disk is short of space, because small events may keep the blobs that they have replaced.
     IfLarge,
     Always,
 }
@@ -55,7 +55,8 @@ impl<'s> History<'s> {
         state.check()?;
         let published = state.published.read();
         let HistoryState { written_bytes, time_ms, .. } = published.history.ok_or(Refusal::NoHistory)?;
-        let (reader, timeline) = (published.reader(may_wait), published.timeline.clone());
+        let reader = published.reader(may_wait);
+        let timeline = published.timeline.clone();
         Ok(Self { state, reader, written_bytes, latest_ms: time_ms, timeline })
     }
 
@@ -69,12 +70,12 @@ impl<'s> History<'s> {
         self.reader.span
     }
 
-    /// The tokens, users and roles as they are now, and as they were before.
+    /// Returns the tokens, users and roles as they are now, and their recent versions.
     pub fn credentials(&self) -> RecentCredentials {
         self.state.credentials.read().clone()
     }
 
-    /// The remembered answer to the write with this key. It may be newer than the span.
+    /// Returns the remembered response to the write with this idempotency key. The response may be newer than the span.
     pub fn answer_to(&self, key: &IdempotencyKey) -> Result<Option<Applied>, ReadFailure> {
         let metadata = self.state.metadata_if(self.reader.may_wait).ok_or(ReadFailure::NeedsDisk)?;
         Ok(metadata.idempotency.answer_to(key).cloned())
@@ -85,13 +86,13 @@ impl<'s> History<'s> {
         self.state.pins.add(revision)
     }
 
-    /// The number of keys at a revision, which the caller has checked against the span.
+    /// Returns the number of keys at a revision, which the caller has checked against the span.
     pub fn count(&self, bounds: &KeyBounds, revision: Revision) -> Result<u64, ReadFailure> {
         self.reader.check_may_wait()?;
         self.state.watched(range::count(&self.reader, bounds, revision.into()))
     }
 
-    /// What the keys of a range take now.
+    /// Returns the current size of the keys in a range.
     pub fn size(&self, bounds: &KeyBounds) -> Result<Size, ReadFailure> {
         self.state.watched(range::size(&self.reader, bounds))
     }
@@ -102,7 +103,7 @@ impl<'s> History<'s> {
         engine.estimate_keys(bounds)
     }
 
-    /// The next keys of a lease, in ascending order. They may be newer than the span. `keys_max` is at least 1.
+    /// Returns the next keys of a lease in ascending order. They may be newer than the span. `keys_max` must be at least 1.
     pub fn lease_keys(
         &self,
         id: LeaseId,
@@ -113,10 +114,10 @@ impl<'s> History<'s> {
         self.state.watched(self.reader.engine()?.lease_keys(range, self.reader.may_wait))
     }
 
-    /// What the keys with a prefix take up now, and how often they were written. `now_ms` is a reading of this node's clock.
+    /// Returns the size of the keys with a prefix, and how often they were written. `now_ms` is a reading of this node's clock.
     pub fn usage(&self, request: &UsageRequest, now_ms: u64) -> Result<UsageReport, ReadFailure> {
         self.reader.check_may_wait()?;
-        // Events have the times of the leader's clock.
+        // Events carry the times of the leader's clock, so this node's clock is ignored if it is far from that one.
         let is_off = self.timeline.is_jump(self.latest_ms, now_ms);
         let now_ms = if is_off { self.latest_ms } else { now_ms.max(self.latest_ms) };
         let pin = self.pin(self.span().oldest);
@@ -126,9 +127,11 @@ impl<'s> History<'s> {
         self.state.watched(writes.and_then(|writes| tally::measure(&self.reader, request, writes)))
     }
 
-    /// A key at a revision. Reaches below [`HistorySpan::oldest`] until the cleanup.
+    /// Returns a key as of a revision. Revisions below [`HistorySpan::oldest`] stay readable until the cleanup.
     pub fn key_at(&self, key: &Key, revision: Revision) -> Result<Option<Versioned>, ReadFailure> {
-        let (reader, keys, mut found) = (&self.reader, KeySet::One(key.clone()), None);
+        let reader = &self.reader;
+        let keys = KeySet::One(key.clone());
+        let mut found = None;
         let read = reader.scan_records(&keys, revision.into(), false, &mut |_, header, content| {
             found = Some(header.with_value(reader.value(header, content)?));
             Ok(false)
@@ -136,7 +139,7 @@ impl<'s> History<'s> {
         self.state.watched(read).map(|()| found)
     }
 
-    /// Visits the keys at a revision until `visit` returns `false`. Reaches below [`HistorySpan::oldest`] until the cleanup.
+    /// Visits the keys at a revision until `visit` returns `false`. It can read below [`HistorySpan::oldest`] until the cleanup.
     pub fn scan(
         &self,
         bounds: &KeyBounds,
@@ -144,7 +147,8 @@ impl<'s> History<'s> {
         reverse: bool,
         mut visit: impl FnMut(&StoredKey<'_>) -> Result<bool, ReadFailure>,
     ) -> Result<(), ReadFailure> {
-        let (reader, keys) = (&self.reader, KeySet::Range(bounds.clone()));
+        let reader = &self.reader;
+        let keys = KeySet::Range(bounds.clone());
         self.state.watched(reader.scan_records(
             &keys,
             revision.into(),
@@ -153,9 +157,9 @@ impl<'s> History<'s> {
         ))
     }
 
-    /// The events from a revision on: about 1,000 or 1 MiB, wanted or not, or one larger revision.
+    /// Returns the wanted events from a revision on. One call reads about 1,000 events or 1 MiB, wanted or not, or one larger revision.
     ///
-    /// Reaches below [`HistorySpan::oldest`] until the cleanup, so that a compaction does not end watches that are nearly current.
+    /// It can read below [`HistorySpan::oldest`] until the cleanup, so that a compaction does not end watches that are nearly current.
     pub fn events(
         &self,
         from: Revision,
@@ -172,7 +176,7 @@ impl<'s> History<'s> {
         bytes_max: usize,
         interest: impl Fn(&[u8]) -> Interest,
     ) -> Result<KeyEvents, ReadFailure> {
-        let _pin = self.reader.may_wait.then(|| self.pin(from));
+        let _pin = if self.reader.may_wait { Some(self.pin(from)) } else { None };
         self.state.watched(events::read(&self.reader, from, bytes_max, interest))
     }
 
@@ -188,8 +192,8 @@ impl<'s> History<'s> {
         }))
     }
 
-    /// Visits the wanted events among these of a revision, until `visit` returns `false`. Returns the first index that was not
-    /// passed. `interest` gets the key, and whether it is set.
+    /// Visits the wanted events of a revision within `indexes`, until `visit` returns `false`. Returns the first index that was not read.
+    /// `interest` gets the key of each event, and whether the event sets it.
     pub fn visit_events(
         &self,
         revision: Revision,
@@ -197,7 +201,8 @@ impl<'s> History<'s> {
         interest: impl Fn(&[u8], bool) -> Interest,
         mut visit: impl FnMut(KeyEvent) -> bool,
     ) -> Result<u32, ReadFailure> {
-        let (mut next, mut lookup) = (indexes.start, self.reader.lookup()?);
+        let mut next = indexes.start;
+        let mut lookup = self.reader.lookup()?;
         let scanned = events::scan_revision(&self.reader, revision, indexes, |event| {
             next = event.position().index + 1;
             let interest = interest(event.key.as_bytes(), event.record.header.exists());
@@ -206,7 +211,7 @@ impl<'s> History<'s> {
         self.state.watched(scanned).map(|()| next)
     }
 
-    /// The revision of the state at a time, by the clocks of the leaders. `now_ms` is a reading of this node's clock.
+    /// Returns the revision that was current at a time, by the clocks of the leaders. `now_ms` is a reading of this node's clock.
     pub fn revision_at(
         &self,
         unix_ms: u64,
@@ -219,7 +224,7 @@ impl<'s> History<'s> {
         self.state.watched(events::revision_at(&self.reader, self.timeline.origin, unix_ms))
     }
 
-    /// The Unix time of the changes of a revision, or 0 if it has none. `None` if the history does not have that revision.
+    /// Returns the Unix time of a revision's changes: 0 if it has none, and `None` if the history does not have the revision.
     pub fn mark(&self, revision: Revision) -> Result<Option<u64>, ReadFailure> {
         let first = self.state.watched(events::first_from(&self.reader, revision))?;
         let is_known = revision <= self.span().current && self.reader.check_intact(revision).is_ok();
@@ -227,22 +232,22 @@ impl<'s> History<'s> {
         Ok(is_known.then(|| own.map_or(0, |event| event.time_ms)))
     }
 
-    /// The latest Unix time that the log has told; 0 if none.
+    /// Returns the latest Unix time in the applied log, or 0 if there is none.
     pub fn latest_ms(&self) -> u64 {
         self.latest_ms
     }
 
-    /// Whether the leader should add this reading of its clock to the log, even if nobody writes.
+    /// Returns whether the leader should add this reading of its clock to the log, even if nobody writes.
     pub fn needs_reading(&self, now_ms: u64) -> bool {
         (self.latest_ms == 0 && self.span().oldest > 0) || self.timeline.needs_reading(self.latest_ms, now_ms)
     }
 
-    /// Whether a client is expected to compact the history again soon.
+    /// Returns whether a client is expected to compact the history again soon.
     pub fn is_compacted_by_client(&self, now_ms: u64) -> bool {
         self.timeline.compactions.are_regular(now_ms)
     }
 
-    /// The first keys whose values differ between two revisions, up to `items_max` or 4 MiB, and whether there are more.
+    /// Returns the first keys whose values differ between two revisions, up to `items_max` or 4 MiB, and whether there are more.
     pub fn diff(
         &self,
         keys: &KeySet,
@@ -254,8 +259,8 @@ impl<'s> History<'s> {
         self.state.watched(diff::diff(&self.reader, keys, [from, to], items_max))
     }
 
-    /// The changes of a key up to a revision, newest first: at most `items_max` or 4 MiB, and whether there are more. The last one
-    /// may be older than the history, and then has the time 0.
+    /// Returns the changes of a key up to a revision, newest first and at most `items_max` or 4 MiB, and whether there are more. The last
+    /// change may be older than the history, and then has the time 0.
     pub fn versions(
         &self,
         key: &Key,
@@ -293,7 +298,7 @@ impl<'s> History<'s> {
         self.state.watched(super::key_selection::decide(&self.reader, txn))
     }
 
-    /// The answer to a transaction that left the state at `revision`, and its size, which is at most `bytes_max`.
+    /// Returns the response to a transaction that left the state at `revision`, and its size, which is at most `bytes_max`.
     pub fn answer(
         &self,
         txn: &Txn,
@@ -304,8 +309,9 @@ impl<'s> History<'s> {
         if revision > self.span().current {
             return Err(Refusal::FutureRevision { current: self.span().current }.into());
         }
-        let (mut bytes, mut ranges) = (0, 0);
-        let answer = TxnAnswer::new(txn, outcome, revision, |get, point| {
+        let mut bytes = 0;
+        let mut ranges = 0;
+        let response = TxnAnswer::new(txn, outcome, revision, |get, point| {
             ranges += usize::from(matches!(get.keys, KeySet::Range(_)));
             if ranges > QUICK_RANGES_MAX {
                 self.reader.check_may_wait()?;
@@ -314,11 +320,11 @@ impl<'s> History<'s> {
             bytes += found.items.iter().map(range::item_bytes).sum::<usize>();
             Ok(found)
         });
-        self.state.watched(answer.map(|answer| (answer, bytes)))
+        self.state.watched(response.map(|response| (response, bytes)))
     }
 
     fn get(&self, get: &Get, point: ReadPoint, bytes_max: usize) -> Result<Found, ReadFailure> {
-        // The cache can answer for a key that has not changed since.
+        // The current record, which is often cached, is the wanted one if the key has not changed since the revision.
         if let KeySet::One(key) = &get.keys {
             match self.state.look_up(key.as_bytes(), self.reader.may_wait)? {
                 Lookup::NeedsDisk => return Err(ReadFailure::NeedsDisk),
@@ -335,25 +341,25 @@ impl<'s> History<'s> {
         range::get(&self.reader, get, point, bytes_max)
     }
 
-    /// The uncompressed size of the stored events from a revision on.
+    /// Returns the uncompressed size of the stored events from a revision on.
     pub fn bytes_from(&self, revision: Revision) -> Result<u64, ReadFailure> {
         let first = self.state.watched(events::first_from(&self.reader, revision))?;
         Ok(first.map_or(0, |first| self.written_bytes - first.offset_bytes))
     }
 
-    /// Whether the removal of the history from a revision on would free more than `bytes`. Reads at most that much.
+    /// Returns whether removing the history from a revision on would free more than `bytes`. It reads at most that much.
     pub fn holds_more(&self, from: Revision, bytes: u64) -> Result<bool, ReadFailure> {
         self.state.watched(cleanup::freed_bytes(&self.reader, from, bytes)).map(|freed| freed > bytes)
     }
 
-    /// An estimate of what the records of these keys take on disk.
+    /// Estimates the disk space of the records in a range.
     pub fn record_bytes(&self, bounds: &KeyBounds) -> Result<u64, ReadFailure> {
         self.reader.check_may_wait()?;
         let EngineHandle::Disk(engine) = &self.reader.engine else { return Ok(0) };
         Ok(engine.rocks().db.record_bytes(bounds))
     }
 
-    /// The compaction revision that leaves at most `bytes` of events, or else only the current revision.
+    /// Returns the compaction revision that leaves at most `bytes` of events, or else only the current revision.
     pub fn revision_leaving(&self, bytes: u64) -> Result<Revision, ReadFailure> {
         let found = events::bisect(&self.reader, self.span().oldest, |event| {
             self.written_bytes - event.offset_bytes <= bytes

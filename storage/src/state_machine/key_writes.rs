@@ -1,4 +1,4 @@
-//! What a batch of entries does to the keys and their history.
+//! Collects the changes that a batch of entries makes to the keys and their history.
 //!
 //! Invariant: the result does not depend on where batches begin, on what is in memory, nor on the [`Thresholds`].
 
@@ -22,9 +22,10 @@ use crate::state::changes::{BulkFiles, Change, Changes, Metadata};
 use crate::state::leases::{LeaseDraft, Leases};
 use crate::state::record::{Content, Event, Header, HistoryState, Position, Previous, Record, Stub};
 
-/// When the history begins, more keys than this are estimated: entries wait for the count.
+/// When the history begins, the keys are counted up to this number and estimated beyond it, because entries wait for the count.
 const COUNTED_KEYS_MAX: u64 = 100_000;
 
+/// The keys, the leases and the history as of the current point of a batch. Nothing of it is stored before the batch ends.
 pub(super) struct KeyWrites<'s> {
     pub(super) overlay: WriteOverlay<'s>,
     pub(super) events: Vec<Event>,
@@ -34,17 +35,18 @@ pub(super) struct KeyWrites<'s> {
     pub(super) history: Option<HistoryState>,
     /// The cluster version.
     pub(super) version: u32,
-    /// The writes of a transaction that is too large for memory. It has its revision, and ends the batch.
+    /// The writes of a transaction that is too large for memory. The transaction already has its revision, and ends the batch.
     pub(super) postponed: Vec<PlannedWrite>,
-    /// Of the replaced values that the events of the current entry have copied.
+    /// The size of the replaced values that the events of the current entry have copied.
     pub(super) copied_bytes: usize,
-    /// The indexes of the events whose copy did not fit into memory. They lack it until they are written to files, which ends the batch.
+    /// The indexes of the events whose copy of the replaced value did not fit into memory, in ascending order. They get the copy when they
+    /// are written to files, which ends the batch.
     pub(super) incomplete: Vec<usize>,
-    /// The first event of the next revision takes it.
+    /// The author of the current entry. The first event of the next revision takes it.
     pub(super) author: Option<AuthorName>,
-    /// Of the last event.
+    /// The position of the last event.
     last: Option<Position>,
-    /// `None` for an engine in memory.
+    /// The size limits for values and transactions. An engine in memory has none.
     thresholds: Option<Thresholds>,
 }
 
@@ -79,12 +81,12 @@ impl<'s> KeyWrites<'s> {
         Changes { data, events: events.into(), values, leases: leases.changes, revision, history, ..changes }
     }
 
-    /// The size of all events so far.
+    /// Returns the total size of all events since the history began.
     pub(super) fn written_bytes(&self) -> u64 {
         self.history.map_or(0, |history| history.written_bytes)
     }
 
-    /// `None` if the key does not exist.
+    /// Returns the revision of a key's last change, or `None` if the key does not exist.
     pub(super) fn revision_of(&self, key: &Key) -> Result<Option<Revision>, ReadFailure> {
         Ok(self.header(key)?.filter(Header::exists).map(|header| header.position.revision))
     }
@@ -94,7 +96,7 @@ impl<'s> KeyWrites<'s> {
         pairs.iter().try_for_each(|(key, value)| self.write(key, Some(value), lease))
     }
 
-    /// Takes a revision in any case. Returns whether the key existed.
+    /// Deletes a key, and returns whether it existed. The revision advances in either case.
     pub(super) fn delete(&mut self, key: &Key) -> Result<bool, ReadFailure> {
         self.revision += 1;
         let existed = self.revision_of(key)?.is_some();
@@ -104,13 +106,14 @@ impl<'s> KeyWrites<'s> {
         Ok(existed)
     }
 
-    /// A refusal changes nothing.
+    /// Plans a transaction and applies its writes. A refused transaction changes nothing.
     pub(super) fn transact(&mut self, txn: &Txn) -> Result<ApplyResult, ReadFailure> {
         self.overlay.read_ahead(&txn.compare)?;
         let limits_deletes = self.version < version::LARGE_DELETES;
         let mut selection = KeySelection::new(&self.overlay, Some(&self.leases), limits_deletes);
         let Plan { outcome, writes } = Plan::new(txn, self.span()?, &mut selection)?;
         let is_large = self.thresholds.is_some_and(|limit| selection.copied_bytes > limit.txn_bytes_max);
+        // All checks come before the first write, because a write cannot be undone.
         for write in &writes {
             if let PlannedWrite::Set { key, lease: Some(_), .. } = write {
                 self.check_room_to_attach(key)?;
@@ -120,6 +123,7 @@ impl<'s> KeyWrites<'s> {
             return Ok(refusal);
         }
         self.revision += u64::from(outcome.changed);
+        // Only the first writes of a batch can go to files. `large_txn::may_be_large` puts a large transaction there.
         if is_large && self.events.is_empty() {
             self.overlay.stored.check_may_wait()?;
             self.postponed = writes;
@@ -132,6 +136,7 @@ impl<'s> KeyWrites<'s> {
     fn carry_out(&mut self, write: PlannedWrite) -> Result<(), ReadFailure> {
         match write {
             PlannedWrite::Set { key, value, lease } => {
+                // A write without a value keeps the current one.
                 let value = value.map_or_else(|| self.current_value(&key), Ok)?;
                 self.write(&key, Some(&value), lease)
             }
@@ -142,13 +147,14 @@ impl<'s> KeyWrites<'s> {
                     deleted.push(copy_key(key)?);
                     Ok(true)
                 })?;
+                // Every node must give the events the same order, wherever it has found the keys.
                 deleted.sort_unstable();
                 deleted.iter().try_for_each(|key| self.write(key, None, None))
             }
         }
     }
 
-    /// Of a key that exists.
+    /// Returns the value of a key that exists.
     pub(super) fn current_value(&self, key: &Key) -> Result<Value, ReadFailure> {
         // The plan may have found the key in the table of headers, while a damaged disk has lost its record.
         let missing = || StorageError::corrupt("the record of a key", "it is missing");
@@ -156,11 +162,16 @@ impl<'s> KeyWrites<'s> {
         self.overlay.value(header, value.borrowed())
     }
 
-    /// Keys that have a lease can still be written at the limit.
+    /// Checks that a key can be attached to a lease. A key that already has a lease can be written even at the limit.
     pub(super) fn check_room_to_attach(&self, key: &Key) -> Result<(), ReadFailure> {
-        match self.leases.has_room_for_keys() || self.header(key)?.is_some_and(|old| old.lease.is_some()) {
-            true => Ok(()),
-            false => Err(Refusal::TooManyLeases.into()),
+        if self.leases.has_room_for_keys() {
+            return Ok(());
+        }
+        let has_lease = self.header(key)?.is_some_and(|old| old.lease.is_some());
+        if has_lease {
+            Ok(())
+        } else {
+            Err(Refusal::TooManyLeases.into())
         }
     }
 
@@ -174,15 +185,16 @@ impl<'s> KeyWrites<'s> {
         Ok(())
     }
 
-    /// Watchers may have seen other events at the skipped revisions, so they must start over.
+    /// Skips revisions and compacts the history. Watchers may have seen other events at those revisions, so they must start over.
     pub(super) fn skip_revisions(&mut self, count: u64) {
         self.revision = self.revision.saturating_add(count);
         self.history = self.history.map(|history| HistoryState { compacted: self.revision, ..history });
     }
 
-    /// Takes a revision without events, from which on all are known. This puts an empty store at revision 1.
+    /// Begins the history with a revision that has no events. This puts an empty store at revision 1.
     pub(super) fn begin_history(&mut self) -> Result<(), ReadFailure> {
         let WriteOverlay { stored, data, .. } = &self.overlay;
+        // The keys that this batch has changed are counted first, and then the stored keys that it has not touched.
         let mut keys = data.0.values().filter(|change| change.record.is_some()).count() as u64;
         let all = KeySet::Range(KeyBounds::default());
         stored.scan_current(&all, &mut |key, _, _| {
@@ -202,13 +214,14 @@ impl<'s> KeyWrites<'s> {
         Ok(HistorySpan { oldest: self.history.ok_or(Refusal::NoHistory)?.compacted, current: self.revision })
     }
 
-    /// Adds a change to the current revision. `None` deletes a key that exists.
+    /// Adds a change to the current revision. A `value` of `None` deletes the key, which must exist.
     pub(super) fn write(
         &mut self,
         key: &Key,
         value: Option<&Value>,
         lease: Option<LeaseId>,
     ) -> Result<(), ReadFailure> {
+        // Before the history begins, a write has no event and a delete leaves no tombstone.
         if self.history.is_none() {
             let header = Header::plain(self.revision);
             let record = value.map(|value| Record { header, value: Content::Inline(value.clone()) });
@@ -217,10 +230,10 @@ impl<'s> KeyWrites<'s> {
         }
         let old = self.overlay.stub(key)?;
         let record = match (old.map(|old| old.header.position), self.last) {
-            // Of several pairs with the same key the last one counts.
+            // The key was already written in this revision. The last value wins, and replaces that of the existing event.
             (Some(first), Some(last)) if first.revision == self.revision => {
-                let (index, content) =
-                    (self.events.len() - 1 - (last.index - first.index) as usize, self.content(value));
+                let index = self.events.len() - 1 - (last.index - first.index) as usize;
+                let content = self.content(value);
                 self.quotas.count(key, existing_bytes(old), value.map(Value::len));
                 self.events[index].record.value = content;
                 self.overlay.values.set(first, None);
@@ -234,6 +247,7 @@ impl<'s> KeyWrites<'s> {
                 record
             }
         };
+        // The record of a blob holds only its size. The value is kept under the position of the change.
         if let Content::Blob { .. } = record.value {
             self.overlay.values.set(record.header.position, value.cloned());
         }
@@ -242,12 +256,12 @@ impl<'s> KeyWrites<'s> {
         Ok(())
     }
 
-    /// A small write can replace many large values, and its events copy those that are not stored apart.
+    /// Limits the memory for copies of replaced values. A small write can replace many values, and its events copy the inline ones.
     fn limit_copy(&mut self, event: &mut Event) -> Result<(), ReadFailure> {
         let Previous::Copy(old) = &event.previous else { return Ok(()) };
         self.copied_bytes += old.value.inline_len();
         let is_full = self.thresholds.is_some_and(|limit| self.copied_bytes > limit.txn_bytes_max);
-        // A record of this batch is in memory anyway, and cannot be read again.
+        // A record that this batch has written keeps its copy: it is in memory anyway, and the engine does not have it yet.
         if is_full && self.overlay.data.get(event.key.as_bytes()).is_none() {
             self.overlay.stored.check_may_wait()?;
             self.incomplete.push(self.events.len());
@@ -256,11 +270,12 @@ impl<'s> KeyWrites<'s> {
         Ok(())
     }
 
-    /// Writes all events of the batch to files, the incomplete ones with their copies. Their records stay in memory.
+    /// Writes all events of the batch to files, and adds the missing copies to the incomplete ones. The records stay in memory.
     pub(super) fn write_events(&mut self) -> Result<BulkFiles, ReadFailure> {
         let EngineHandle::Disk(engine) = &self.overlay.stored.engine else {
             unreachable!("no event is incomplete in memory")
         };
+        debug_assert!(self.incomplete.is_sorted(), "the loop would miss an incomplete event");
         let mut files = engine.rocks().begin_bulk()?;
         let mut incomplete = take(&mut self.incomplete).into_iter().peekable();
         for (index, mut event) in take(&mut self.events).into_iter().enumerate() {
@@ -273,8 +288,8 @@ impl<'s> KeyWrites<'s> {
         Ok(files.finish(Vec::new())?)
     }
 
-    /// Counts the next change of the current revision in the history and the leases. The caller stores it. `scanned` is the content of
-    /// `old`, if a scan has passed it.
+    /// Builds the next event of the current revision, and counts it in the history, the leases and the quotas. The caller stores it.
+    /// `scanned` is the content of `old`, if a scan has already read it.
     pub(super) fn next_event(
         &mut self,
         key: &Key,
@@ -283,15 +298,19 @@ impl<'s> KeyWrites<'s> {
         old: Option<Stub>,
         scanned: Option<Content<&[u8]>>,
     ) -> Result<Event, ReadFailure> {
-        let (revision, mut history) = (self.revision, self.history.ok_or(Refusal::NoHistory)?);
+        let revision = self.revision;
+        let mut history = self.history.ok_or(Refusal::NoHistory)?;
         let last = self.last.filter(|last| last.revision == revision);
         let position = Position { revision, index: last.map_or(0, |last| last.index + 1) };
         let existing = old.map(|old| old.header).filter(Header::exists);
+        // A tombstone has the version 0. A key that is created again starts over at version 1.
         let (created, version) = match (value, existing) {
             (None, _) => (0, 0),
             (Some(_), None) => (revision, 1),
             (Some(_), Some(old)) => (old.created, old.version + 1),
         };
+        // The event points to the previous event of its key. It copies the old record instead if the cleanup may remove that event, or if
+        // the old value is a blob, which is removed together with this event.
         let is_compacted = |old: &Stub| old.header.position.revision <= history.compacted;
         let previous = match old {
             None => Previous::None,
@@ -304,7 +323,7 @@ impl<'s> KeyWrites<'s> {
                 None => self.overlay.record(key)?.map_or(Previous::None, |old| Previous::Copy(old.into())),
             },
         };
-        // The history now keeps a value that it does not count yet. If that was copied, it is part of the event.
+        // A replaced blob from before the compaction is now kept only for the history, so its size counts. A copy is part of the event.
         let kept_bytes = old.filter(|old| old.is_blob && is_compacted(old)).map_or(0, |old| old.value_bytes);
         let record =
             Record { header: Header { position, created, version, lease }, value: self.content(value) };
@@ -312,15 +331,17 @@ impl<'s> KeyWrites<'s> {
             existing.and_then(|old| old.lease).filter(|_| !failpoint::is_on("key-keeps-old-lease"));
         let new_lease = self.leases.move_key(key, old_lease, lease).map(|lease| lease.terms.clone().into());
         self.quotas.count(key, existing_bytes(old), value.map(Value::len));
-        let (time_ms, offset_bytes) = (history.time_ms, history.written_bytes);
+        let HistoryState { time_ms, written_bytes: offset_bytes, .. } = history;
         let author = self.author.take();
         let event = Event { key: key.clone(), record, previous, time_ms, offset_bytes, author, new_lease };
         history.written_bytes += event.bytes() as u64 + u64::from(kept_bytes);
         history.keys = (history.keys + u64::from(version > 0)).saturating_sub(u64::from(existing.is_some()));
-        (self.history, self.last) = (Some(history), Some(position));
+        self.history = Some(history);
+        self.last = Some(position);
         Ok(event)
     }
 
+    /// Decides whether a value is stored in its record or as a blob.
     pub(super) fn content(&self, value: Option<&Value>) -> Content {
         let limit = self.thresholds.filter(|_| self.version >= version::BLOBS);
         match value {
@@ -331,7 +352,7 @@ impl<'s> KeyWrites<'s> {
         }
     }
 
-    /// May be that of a tombstone.
+    /// Returns the header of a key's record, which may be a tombstone.
     pub(super) fn header(&self, key: &Key) -> Result<Option<Header>, ReadFailure> {
         Ok(self.overlay.stub(key)?.map(|stub| stub.header))
     }

@@ -1,4 +1,4 @@
-//! What the commands of leases do. A refusal changes nothing, and no command reads a clock.
+//! Applies the commands for leases. A refusal changes nothing, and no command reads a clock.
 
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, LEASE_PART_KEYS_MAX};
 use vaultdb_kv::{
@@ -11,14 +11,14 @@ use crate::engine::key_layout::copy_key;
 use crate::error::ReadFailure;
 use crate::state::leases::LeaseKeyRange;
 
-/// The writes of one log entry.
+/// Applies the lease command of one log entry.
 pub(super) struct LeaseWrites<'k, 's> {
     pub(super) keys: &'k mut KeyWrites<'s>,
     pub(super) log_index: u64,
 }
 
 impl LeaseWrites<'_, '_> {
-    /// Takes no revision.
+    /// Creates a lease. The revision does not advance.
     pub(super) fn grant(
         &mut self,
         terms: &LeaseTerms,
@@ -45,17 +45,20 @@ impl LeaseWrites<'_, '_> {
         self.keys.set(pairs, Some(id)).map(|()| ApplyResult::Leased { id })
     }
 
-    /// Takes a revision if the lease has keys.
+    /// Deletes one batch of the lease's keys, and removes the lease if no key is left. The revision advances if the lease had keys.
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<ApplyResult, ReadFailure> {
         let lease = self.keys.leases.get(id).ok_or(Refusal::LeaseNotFound)?.clone();
-        let (stored, part) = (self.keys.overlay.stored, Part::begin(self.keys));
+        let stored = self.keys.overlay.stored;
+        let budget = WorkBudget::begin(self.keys);
         let read = |range: LeaseKeyRange<'_>| stored.engine()?.lease_keys(range, stored.may_wait);
+        // The additional key shows whether any are left after this batch.
         let keys = self.keys.leases.keys(id, None, LEASE_PART_KEYS_MAX + 1, read)?;
         self.keys.revision += u64::from(!keys.is_empty());
         for (index, key) in keys.iter().enumerate() {
             self.keys.write(key, None, None)?;
-            if index + 1 < keys.len() && part.is_full(self.keys) {
-                // The original may be a slice that keeps a much larger buffer alive.
+            let has_more_keys = index + 1 < keys.len();
+            if has_more_keys && budget.is_used_up(self.keys) {
+                // The key is copied, because it may be a slice that keeps a much larger buffer alive.
                 let last = copy_key(key.as_bytes())?;
                 self.keys.leases.end_partly(Lease { log_index: self.log_index, ..lease }, last);
                 return Ok(ApplyResult::Revoked { is_complete: false });
@@ -66,13 +69,15 @@ impl LeaseWrites<'_, '_> {
     }
 
     pub(super) fn update(&mut self, updates: &[(LeaseStamp, LeaseUpdate)]) -> Result<(), ReadFailure> {
-        let part = Part::begin(self.keys);
+        let budget = WorkBudget::begin(self.keys);
         for (stamp, update) in updates {
+            // An update is skipped if its lease has changed since the leader proposed it.
             let Some(lease) = self.keys.leases.get(stamp.id).filter(|lease| lease.stamp() == *stamp) else {
                 continue;
             };
             match *update {
-                LeaseUpdate::Expire if part.is_full(self.keys) => {}
+                // The lease stays due, so the leader proposes its expiry again.
+                LeaseUpdate::Expire if budget.is_used_up(self.keys) => {}
                 LeaseUpdate::Expire => {
                     self.keys.author =
                         (self.keys.version >= version::AUTHORS).then(|| AuthorName::of_lease(lease));
@@ -90,18 +95,18 @@ impl LeaseWrites<'_, '_> {
     }
 }
 
-/// Limits the work for which later entries wait.
-struct Part {
+/// Limits the deletes of one entry, because later entries wait for them.
+struct WorkBudget {
     first_event: usize,
     first_byte: u64,
 }
 
-impl Part {
+impl WorkBudget {
     fn begin(keys: &KeyWrites<'_>) -> Self {
         Self { first_event: keys.events.len(), first_byte: keys.written_bytes() }
     }
 
-    fn is_full(&self, keys: &KeyWrites<'_>) -> bool {
+    fn is_used_up(&self, keys: &KeyWrites<'_>) -> bool {
         let next = Self::begin(keys);
         next.first_event - self.first_event >= LEASE_PART_KEYS_MAX
             || next.first_byte - self.first_byte >= BATCH_BYTES_MAX as u64

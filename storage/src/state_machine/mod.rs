@@ -59,12 +59,12 @@ use crate::state::state_hash::Checkpoint;
 use crate::state::term_history::CommitStatus;
 use crate::types::{AppliedState, LogId, Lookup, Op, Throttle};
 
-/// Shared as an `Arc`. What an error means for later calls is described at [`StorageError`].
+/// The store of one node, which threads share in an `Arc`. [`StorageError`] describes what an error means for later calls.
 pub struct StateMachine {
     state: Arc<StoreState>,
     backend: Backend,
     stats: StatsCollector,
-    /// Held while a snapshot is built or installed.
+    /// This lock is held while a snapshot is built or installed.
     snapshot_lock: Mutex<()>,
 }
 
@@ -100,7 +100,7 @@ impl StateMachine {
         Ok(Self { state, backend, stats, snapshot_lock: Mutex::new(()) })
     }
 
-    /// Reads that begin now see every entry up to this one.
+    /// Returns the applied state. Reads that begin now see every entry up to it.
     pub fn applied(&self) -> AppliedState {
         self.state.published.read().applied.clone()
     }
@@ -109,31 +109,32 @@ impl StateMachine {
         self.state.published.read().applied.version
     }
 
-    /// The cluster versions that this node supports.
+    /// Returns the cluster versions that this node supports.
     pub fn versions(&self) -> Versions {
         self.state.versions
     }
 
-    /// Reads that begin now see this revision or a later one.
+    /// Returns the applied revision. Reads that begin now see this revision or a later one.
     pub fn revision(&self) -> Revision {
         self.state.revision()
     }
 
-    /// Applies entries and returns one answer for each. This is one atomic write, or several in order if the entries change
-    /// many megabytes. Not durable when it returns: that is up to the log.
+    /// Applies entries and returns one response for each. They take one atomic write, or several in order if they change many megabytes.
+    /// The changes are not durable yet when this returns: the log provides durability.
     pub fn apply(&self, entries: &[(LogId, Op)]) -> Result<Vec<Applied>, StorageError> {
         failpoint::panic("blocking-apply-panics");
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
+        // Each turn applies at least one entry.
         loop {
-            let rest = &entries[answers.len()..];
+            let rest = &entries[responses.len()..];
             let may_be_large =
                 matches!(rest, [(_, Op::Command(first)), ..] if large_txn::may_be_large(first));
             *self.stats.large_txn_begun.lock() = may_be_large.then(Instant::now);
             let applied = self.state.apply(rest, true);
             *self.stats.large_txn_begun.lock() = None;
-            answers.extend(applied?.expect("it may wait"));
-            if answers.len() == entries.len() {
-                return Ok(answers);
+            responses.extend(applied?.expect("it may wait"));
+            if responses.len() == entries.len() {
+                return Ok(responses);
             }
         }
     }
@@ -144,12 +145,12 @@ impl StateMachine {
         self.state.apply(entries, false)
     }
 
-    /// No entry is applied while the guard lives, as during a large delete. For injected faults.
+    /// Injects a fault: no entry is applied while the guard lives, as during a large delete.
     pub fn pause_applying(&self) -> impl Sized + '_ {
         self.state.metadata()
     }
 
-    /// May read the disk.
+    /// Returns the current value of a key. This may read the disk.
     pub fn get(&self, key: &Key) -> Result<Option<Versioned>, StorageError> {
         match self.state.look_up(key.as_bytes(), true)? {
             Lookup::Ready(found) => Ok(found),
@@ -157,17 +158,18 @@ impl StateMachine {
         }
     }
 
-    /// Never reads the disk.
+    /// Looks up a key without reading the disk.
     pub fn try_get(&self, key: &Key) -> Result<Lookup, StorageError> {
         self.state.look_up(key.as_bytes(), false)
     }
 
-    /// The current state, unaffected by later writes. May wait for the disk.
+    /// Returns a view of the current state, which later writes do not affect. This may wait for the disk.
     pub fn view(&self) -> Result<View, StorageError> {
         self.state.check()?;
         let state = Arc::downgrade(&self.state);
         match self.state.engine() {
             EngineHandle::Disk(engine) => {
+                // The view reads only RocksDB, so the buffered writes must be there first.
                 engine.write_buffered().map_err(|error| self.state.fail(error))?;
                 View::on_disk(engine, state)
             }
@@ -176,7 +178,7 @@ impl StateMachine {
         }
     }
 
-    /// The state at an earlier revision, for as long as that is in the history.
+    /// Returns a view of an earlier revision. It can be read for as long as the history has that revision.
     pub fn view_at(&self, revision: Revision) -> Result<View, ReadFailure> {
         self.history(false)?.span().check(revision)?;
         Ok(View::of_history(revision, Arc::downgrade(&self.state)))
@@ -187,7 +189,7 @@ impl StateMachine {
         History::new(&self.state, may_wait)
     }
 
-    /// The current size of a range of keys, with its revision; `None` for a store in memory. May read the disk.
+    /// Returns the current size of a range of keys with its revision, or `None` for a store in memory. This may read the disk.
     pub fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
         self.state.check()?;
         self.state.watched(self.state.engine().get()?.measure(bounds))
@@ -197,22 +199,23 @@ impl StateMachine {
         self.state.leases.read()
     }
 
-    /// Whether the cluster follows another one. Not older than a revision that was read before. Cheap enough for each request.
+    /// Returns whether and how the cluster follows another one. The result is not older than a revision that was read before. This is cheap
+    /// enough for each request.
     pub fn follow(&self) -> Arc<FollowState> {
         self.state.published.read().follow.clone()
     }
 
-    /// Not older than a revision that was read before.
+    /// Returns the cluster's settings. They are not older than a revision that was read before.
     pub fn settings(&self) -> Arc<Settings> {
         self.state.published.read().settings.clone()
     }
 
-    /// Where the node with this name serves etcd clients.
+    /// Returns the address at which the node with this name serves etcd clients.
     pub fn etcd_address(&self, name: &str) -> Option<String> {
         self.state.published.read().etcd_addresses.get(name).cloned()
     }
 
-    /// The damage because of which the store has failed.
+    /// Returns the damage that has made the store fail, if any.
     pub fn damage(&self) -> Option<Damage> {
         self.state.findings.damage.get().cloned()
     }
@@ -222,30 +225,30 @@ impl StateMachine {
         self.state.findings.note_damage(kind, reason);
     }
 
-    /// The damage of the last snapshot that was built again, and the Unix time of that in milliseconds.
+    /// Returns the damage of the last snapshot that had to be rebuilt, and the Unix time of the rebuild in milliseconds.
     pub fn rebuilt_snapshot(&self) -> Option<(String, u64)> {
         self.state.findings.rebuilt_snapshot.lock().clone()
     }
 
-    /// The latest registration of a node name: id, instance and address.
+    /// Returns the id, the instance and the address in the latest registration of a node name.
     pub fn registered(&self, name: &str) -> Option<(NodeId, Option<String>, MemberAddr)> {
         let published = self.state.published.read();
         let latest = published.registrations.get(name)?;
         Some((latest.id, latest.instance.clone(), latest.addr.clone()))
     }
 
-    /// The access tokens. Cheap enough for each request.
+    /// Returns the access tokens. This is cheap enough for each request.
     pub fn tokens(&self) -> Arc<Tokens> {
         self.state.credentials.read().current().tokens.clone()
     }
 
-    /// What became of an entry that a leader had in its log, as far as this node has applied.
+    /// Returns whether an entry from a leader's log was committed, as far as this node has applied the log.
     pub fn commit_status(&self, entry: LogId) -> CommitStatus {
         let published = self.state.published.read();
         published.terms.commit_status(entry, published.applied.log_id)
     }
 
-    /// Recent state hashes, up to the current one, in the order of their indexes.
+    /// Returns the recent state hashes, up to the current one, in the order of their indexes.
     pub fn checkpoints(&self) -> Vec<Checkpoint> {
         self.state.checkpoints.lock().list()
     }
@@ -256,12 +259,12 @@ impl StateMachine {
         self.state.checkpoints.lock().share()
     }
 
-    /// Reads only memory.
+    /// Returns the statistics of the store. This reads only memory.
     pub fn stats(&self) -> StoreStats {
         self.stats.read(&self.state)
     }
 
-    /// For how long the oldest write has been waiting for RocksDB. Reads only memory.
+    /// Returns how long the oldest write has been waiting for RocksDB. This reads only memory.
     pub fn oldest_write_age(&self) -> Duration {
         match self.state.engine() {
             EngineHandle::Disk(engine) => engine.oldest_write_age(),
@@ -275,7 +278,7 @@ impl StateMachine {
         self.state.engine().get()?.flush().map_err(|error| self.state.fail(error))
     }
 
-    /// Does the next step of moving the large values of earlier releases out of their records. Returns `false` if there is none.
+    /// Runs the next step of turning the large values of earlier releases into blobs. Returns `false` if no step is left.
     pub fn convert_values(&self) -> Result<bool, StorageError> {
         self.state.check()?;
         conversion::step(&self.state).map_err(|error| self.state.fail_read(error))
@@ -303,7 +306,7 @@ impl StateMachine {
         self.scrub_state(throttle)
     }
 
-    /// Must succeed before a snapshot of this store goes to another node. Damage has the same effects as in a scrub.
+    /// Verifies a snapshot of this store, which must succeed before it goes to another node. Damage has the same effects as in a scrub.
     pub fn verify_own_snapshot(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
         self.state.check()?;
         let verified = self.backend.verify(snapshot);
@@ -319,10 +322,12 @@ impl StateMachine {
         error: &StorageError,
         throttle: Throttle<'_>,
     ) -> Result<bool, StorageError> {
-        // Its tables are hard links, so the state may have the same damage.
-        let (Backend::Disk { snapshots, .. }, true) = (&self.backend, self.scrub_state(throttle)?) else {
+        // The tables of a snapshot are hard links, so the state may have the same damage.
+        let is_state_verified = self.scrub_state(throttle)?;
+        if !is_state_verified {
             return Ok(false);
-        };
+        }
+        let Backend::Disk { snapshots, .. } = &self.backend else { return Ok(false) };
         log::warn!("{error}: building the snapshot again from the state, which is intact");
         let _guard = self.snapshot_lock.lock();
         if snapshots.discard(damaged) {
@@ -342,7 +347,10 @@ impl StateMachine {
             EngineHandle::Disk(engine) => snapshots.scrub_engine(engine, throttle),
             EngineHandle::Memory(_) | EngineHandle::AwaitingSnapshot(_) => Ok(true),
         });
-        scrubbed.inspect_err(|error| self.state.findings.note_verification_error(error))
+        if let Err(error) = &scrubbed {
+            self.state.findings.note_verification_error(error);
+        }
+        scrubbed
     }
 
     /// Builds a snapshot of the applied state and makes it the current one. Entries may be applied meanwhile.
@@ -361,7 +369,7 @@ impl StateMachine {
         retry_while_full(&self.state.disk, build).map_err(|error| self.state.fail(error))
     }
 
-    /// The last snapshot that was built or installed.
+    /// Returns the last snapshot that was built or installed.
     pub fn current_snapshot(&self) -> Option<Snapshot> {
         self.backend.current_snapshot()
     }
@@ -395,7 +403,7 @@ impl StateMachine {
         }
     }
 
-    /// The space on the disk as of now; `None` for a store in memory.
+    /// Measures the free space on the disk. Returns `None` for a store in memory.
     pub fn free_bytes(&self) -> Result<Option<u64>, StorageError> {
         match &self.backend {
             Backend::Disk { snapshots, .. } => snapshots.free_bytes().map(Some),
@@ -403,7 +411,8 @@ impl StateMachine {
         }
     }
 
-    /// What [`StateMachine::vacate`] would free, as of now. The statistics stand still while a write waits for space.
+    /// Measures the space that [`StateMachine::vacate`] would free. The statistics cannot tell, since they stop while a write waits for
+    /// space.
     pub fn vacatable_bytes(&self) -> Result<u64, StorageError> {
         match self.state.engine() {
             EngineHandle::Disk(engine) => engine.rocks().disk_bytes(),
@@ -456,8 +465,7 @@ impl StateMachine {
         self.build_snapshot().map(|_| keys)
     }
 
-    /// Flips a bit of the first key's value and one of the state hash, so that this replica differs from all others.
-    /// For tests.
+    /// Makes this replica differ from all others, for tests. It flips a bit of the first key's value and one of the state hash.
     pub fn flip_state(&self) -> Result<(), StorageError> {
         flip_state::flip_state(&self.state)
     }

@@ -1,7 +1,7 @@
 //! Fills a page of a listing from the records of a scan.
 //!
-//! A large value is stored apart from its record, in the order of the writes. The values of a page are therefore scattered over the
-//! disk. They are requested in batches, so that the disk can work on several at once.
+//! Blobs are stored in the order of their writes, so the blobs of a page are scattered over the disk. They are requested in batches, so
+//! that the disk can work on several at once.
 
 use vaultdb_kv::{KeyBounds, Page, PageFiller, PageRequest};
 
@@ -14,7 +14,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The limit on the records of a batch, whose keys and values may be tiny.
 const BATCH_RECORDS_MAX: usize = 1_024;
 
-/// `scan` gets the bounds and whether to go in reverse. `load` returns the values that are stored at some positions, in their order.
+/// Fills one page. `scan` gets the bounds and whether to go in reverse. `load` returns the blobs at some positions, in that order.
 pub(super) fn fill_page<V: AsRef<[u8]>>(
     request: &PageRequest,
     scan: impl Fn(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
@@ -38,11 +38,15 @@ pub(super) fn fill_page<V: AsRef<[u8]>>(
                 }
                 stored => stored,
             };
-            // A record that has its value joins the batch only to keep its place behind the records in there.
-            if let (Content::Inline(value), true) = (value, batch.records.is_empty()) {
-                return Ok(filler.push(header.list_item(key, value)));
+            // An inline value needs no loading. It joins the batch only if earlier records wait there, so that the keys stay in order.
+            match value {
+                Content::Inline(value) if batch.records.is_empty() => {
+                    return Ok(filler.push(header.list_item(key, value)))
+                }
+                _ => {}
             }
             batch.add(key, header, value);
+            // The batch is loaded as soon as it may complete the page, so that at most one blob is read in vain.
             if batch.is_full() || filler.may_end_scan(batch.records.len(), batch.bytes, key) {
                 return batch.move_to(&mut filler, &load);
             }
@@ -53,7 +57,7 @@ pub(super) fn fill_page<V: AsRef<[u8]>>(
     Ok(filler.finish())
 }
 
-/// Consecutive records, of which at least the first waits for its value.
+/// Consecutive records, of which at least the first waits for its blob.
 #[derive(Default)]
 struct Batch {
     records: Vec<(Vec<u8>, Header, Content)>,
@@ -71,7 +75,7 @@ impl Batch {
         self.bytes >= BATCH_BYTES_MAX || self.records.len() >= BATCH_RECORDS_MAX
     }
 
-    /// Empties the batch. Returns `false` if the filler has ended the scan.
+    /// Loads the blobs and moves all records to the page. Returns `false` if the filler has ended the scan.
     fn move_to<V: AsRef<[u8]>>(
         &mut self,
         filler: &mut PageFiller<'_>,
@@ -84,6 +88,7 @@ impl Batch {
         let waiting = records.iter().filter(|(_, _, value)| matches!(value, Content::Blob { .. }));
         let positions = Vec::from_iter(waiting.map(|(_, header, _)| header.position));
         let loaded = load(&positions)?;
+        debug_assert_eq!(loaded.len(), positions.len(), "the blobs would go to the wrong keys");
         let mut loaded = loaded.iter();
         filler.reserve(records.len(), bytes);
         for (key, header, value) in &records {

@@ -41,7 +41,7 @@ pub(super) fn apply_revisions(
     Ok(FollowOutcome::Done)
 }
 
-/// Whether these events of one revision have different keys, and each follows from the current record of its key.
+/// Returns whether the events of one revision have different keys, and each follows from the current record of its key.
 fn continue_records(keys: &KeyWrites<'_>, events: &[KeyChange]) -> Result<bool, ReadFailure> {
     let mut seen = HashSet::new();
     for event in events {
@@ -52,7 +52,7 @@ fn continue_records(keys: &KeyWrites<'_>, events: &[KeyChange]) -> Result<bool, 
     Ok(true)
 }
 
-/// Whether each of these events follows from the record of its key, in a batch that has changed none.
+/// Returns whether each event follows from the stored record of its key. The batch must not have changed any key.
 pub(super) fn continue_stored_records(
     keys: &KeyWrites<'_>,
     events: &[KeyChange],
@@ -66,6 +66,7 @@ pub(super) fn continue_stored_records(
     Ok(all_follow)
 }
 
+/// Returns whether a change is the next one for this record: a set must continue its version, and a delete needs an existing key.
 fn follows(KeyChange { revision, put, .. }: &KeyChange, old: Option<Header>) -> bool {
     let old = old.filter(Header::exists);
     let next = old.map_or((*revision, 1), |old| (old.created, old.version + 1));
@@ -81,7 +82,9 @@ fn scan_along(
     let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return Ok(()) };
     let upper = Some(KeyBounds::default().after(&last.key).lower);
     let keys = KeySet::Range(KeyBounds { lower: first.key.as_bytes().to_vec(), upper });
-    let (mut changes, mut records_left) = (changes.iter().peekable(), RECORDS_PER_LOOKUP);
+    let mut changes = changes.iter().peekable();
+    // Each record that is wanted extends the scan. It ends when lookups would be cheaper.
+    let mut records_left = RECORDS_PER_LOOKUP;
     stored.scan_latest(
         &keys,
         false,
@@ -99,7 +102,7 @@ fn scan_along(
     changes.try_for_each(|change| visit(change, None))
 }
 
-/// What the keys that get a lease, and have none yet, count against the limit.
+/// Returns how many bytes these changes add to the limit on leased keys. Keys that already have a lease add nothing.
 pub(super) fn newly_leased_bytes(keys: &KeyWrites<'_>, changes: &[KeyChange]) -> Result<u64, ReadFailure> {
     let mut bytes = 0;
     for change in changes.iter().filter(|change| change.lease().is_some()) {
@@ -115,7 +118,7 @@ fn write_event(keys: &mut KeyWrites<'_>, change: &KeyChange) -> Result<(), ReadF
     keys.write(&change.key, value(change), change.lease())
 }
 
-/// Every lease that a key names must exist.
+/// Creates the lease of a change if it is unknown, because every lease that a key names must exist.
 fn ensure_lease(keys: &mut KeyWrites<'_>, change: &KeyChange) {
     let Some(id) = change.lease() else { return };
     let (ttl, state, granted_ms) = match change.implicit_lease() {
@@ -158,7 +161,9 @@ impl<'k, 's> LargeWrite<'k, 's> {
     fn add_event(&mut self, change: &KeyChange, scanned: Scanned<'_>) -> Result<(), ReadFailure> {
         self.touch(change);
         let Some(files) = &mut self.files else { return write_event(self.keys, change) };
-        let (key, value, lease) = (&change.key, value(change), change.lease());
+        let key = &change.key;
+        let value = value(change);
+        let lease = change.lease();
         ensure_lease(self.keys, change);
         let old = match scanned {
             Some((header, old)) => Some(Stub::new(header, old)),
@@ -172,7 +177,8 @@ impl<'k, 's> LargeWrite<'k, 's> {
     /// Replaces or removes a record without an event or a tombstone. `number` counts the records of all copies.
     pub(super) fn add_copied(&mut self, change: &KeyChange, number: u64) -> Result<(), ReadFailure> {
         self.touch(change);
-        let (keys, key) = (&mut *self.keys, &change.key);
+        let keys = &mut *self.keys;
+        let key = &change.key;
         let old = keys.overlay.stub(key)?.filter(|old| old.header.exists());
         let record = change.put.as_ref().map(|&Put { ref value, created, version, lease }| Record {
             header: Header {
@@ -196,7 +202,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
             return Ok(());
         };
         files.take_leased_keys(&mut keys.leases.changes)?;
-        // No event refers to it, so no cleanup would remove it.
+        // The old blob is removed here. No event refers to it, so no cleanup would remove it.
         if let Some(Stub { header, value_bytes, is_blob: true }) = old {
             files.remove_value(header.position, value_bytes)?;
         }

@@ -40,18 +40,18 @@ use crate::types::{AppliedState, LogId, Lookup, Op};
 pub(crate) struct StoreState {
     engine: RwLock<EngineHandle>,
     pub(super) cache: Cache,
-    /// As of the last applied entry. Locked while entries are applied.
+    /// The metadata as of the last applied entry. It is locked while entries are applied.
     metadata: Mutex<Metadata>,
-    /// Locked after `metadata`.
+    /// The headers of recently written keys. This lock is taken after `metadata`.
     pub(super) headers: Mutex<HeaderTable>,
     pub(super) leases: RwLock<Leases>,
     pub(super) pins: Arc<Pins>,
-    /// Held while compacted history is removed, or values are converted.
+    /// This lock is held while compacted history is removed, or values are converted.
     pub(super) cleanup_lock: Mutex<()>,
     pub(super) published: RwLock<Published>,
     pub(super) revision: AtomicU64,
     pub(super) writes: WriteCounts,
-    /// Apart from `published`, so that requests look up their tokens without waiting for writes.
+    /// The credentials are not in `published`, so that requests can look up their tokens without waiting for writes.
     pub(super) credentials: RwLock<RecentCredentials>,
     pub(super) checkpoints: Mutex<Checkpoints>,
     idempotency_limits: IdempotencyLimits,
@@ -94,12 +94,12 @@ impl StoreState {
         self.engine.read().clone()
     }
 
-    /// Nothing is applied while the guard lives.
+    /// Locks the metadata. No entry is applied while the guard lives.
     pub(super) fn metadata(&self) -> MutexGuard<'_, Metadata> {
         self.metadata.lock()
     }
 
-    /// Unless `may_wait`, returns `None` while entries are applied.
+    /// Locks the metadata. Unless `may_wait`, returns `None` while entries are being applied.
     pub(super) fn metadata_if(&self, may_wait: bool) -> Option<MutexGuard<'_, Metadata>> {
         if may_wait {
             Some(self.metadata.lock())
@@ -120,37 +120,43 @@ impl StoreState {
             return Ok(Some(Vec::new()));
         }
         let Some(mut metadata) = self.metadata_if(may_wait) else { return Ok(None) };
-        let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
-        let (engine, leases) = (&stored.engine, self.leases.read());
+        let stored = self.published.read().reader(may_wait);
+        let headers = self.headers.lock();
+        let leases = self.leases.read();
+        let engine = &stored.engine;
         if let EngineHandle::AwaitingSnapshot(awaited_index) = engine {
             return self.pass_over(entries, *awaited_index).map(Some);
         }
         assert_eq!(stored.span.current, metadata.applied.revision, "the last write was not published");
-        // The evaluation changes nothing, but a large transaction writes files.
+        // The evaluation changes nothing, so it can be repeated if the files of a large transaction find the disk full.
         let evaluated = retry_while_full(&self.disk, || {
             let overlay = WriteOverlay::new(&stored, Some(&headers));
             let keys = KeyWrites::new(overlay, &leases, &metadata, self.thresholds, entries.len());
             apply::evaluate(&metadata, &self.idempotency_limits, entries, keys)
         });
-        let (changes, answers) = match evaluated {
+        let (changes, responses) = match evaluated {
             Err(ReadFailure::NeedsDisk) => return Ok(None),
             evaluated => evaluated.map_err(|failure| self.fail(failure.into()))?,
         };
-        drop((headers, leases));
-        // The evaluation returns an error for entries that are out of order.
+        // The write takes both locks again.
+        drop(headers);
+        drop(leases);
+
+        // Entries that are out of order cannot fail these assertions, because the evaluation returns an error for them.
         assert!(Some(changes.log_id) > metadata.applied.log_id, "an entry would be applied twice");
-        assert_eq!(changes.log_id, entries[answers.len() - 1].0, "not every applied entry has one result");
+        assert_eq!(changes.log_id, entries[responses.len() - 1].0, "not every applied entry has one result");
         assert!(
             changes.version.is_none_or(|new| new > metadata.applied.version),
             "the cluster version would fall"
         );
-        // A new node may apply the whole log, which began with versions that are no longer supported.
+        // Only a version that is too new is refused. A new node may apply the whole log, which begins with unsupported old ones.
         if let Some(version) = changes.version.filter(|version| *version > self.versions.newest) {
             StorageError::check_cluster_version(version, self.versions).map_err(|error| self.fail(error))?;
         }
-        // An older release must not start with these data from now on, not even after a crash.
+        // A new cluster version is flushed, because an older release must never start with these data again, even after a crash.
         let must_flush = changes.version.is_some() && metadata.applied.version != version::UNSET;
-        if !may_wait && (must_flush || answers.len() < entries.len()) {
+        let is_partial = responses.len() < entries.len();
+        if !may_wait && (must_flush || is_partial) {
             return Ok(None);
         }
         let is_written = self.write(engine, &mut metadata, &changes, may_wait)?;
@@ -158,10 +164,10 @@ impl StoreState {
         if is_written && must_flush {
             engine.get()?.flush().map_err(|error| self.fail(error))?;
         }
-        Ok(is_written.then_some(answers))
+        Ok(is_written.then_some(responses))
     }
 
-    /// Entries before the awaited snapshot need not be applied. With a later one, no leader will send that snapshot any more.
+    /// Skips entries that the awaited snapshot will contain. A later entry fails the store, because no leader will send that snapshot now.
     fn pass_over(&self, entries: &[(LogId, Op)], awaited_index: u64) -> Result<Vec<Applied>, StorageError> {
         if entries.iter().any(|(id, _)| id.index >= awaited_index) {
             return Err(self.miss_snapshot());
@@ -174,7 +180,8 @@ impl StoreState {
         self.fail(StorageError::corrupt("the state under rocksdb/", reason))
     }
 
-    /// Unless `may_wait`, returns `false` and changes nothing if it would have to wait.
+    /// Writes the changes of a batch to the engine and the cache, and then publishes them. Unless `may_wait`, returns `false` and changes
+    /// nothing if it would have to wait.
     pub(super) fn write(
         &self,
         engine: &EngineHandle,
@@ -182,6 +189,7 @@ impl StoreState {
         changes: &Changes<'_>,
         may_wait: bool,
     ) -> Result<bool, StorageError> {
+        // A standby's copy replaces records without events, so readers of earlier revisions must learn of it before it is written.
         let copied_at = changes.follow.as_ref().map(|follow| follow.copied_at);
         let copied_at = copied_at.filter(|revision| *revision != metadata.follow.copied_at);
         if let Some(revision) = copied_at {
@@ -191,6 +199,7 @@ impl StoreState {
             return Ok(false);
         }
         let mut headers = self.headers.lock();
+        // Bulk files and copies change keys that `changes.data` does not list.
         if changes.bulk.is_some() || copied_at.is_some() {
             self.cache.clear();
             headers.clear();
@@ -201,7 +210,9 @@ impl StoreState {
             let written = |record: &Record| record.header.with_value(changes.values.of(record).clone());
             self.cache.update(key.as_bytes(), || existing.map(written));
         }
-        changes.events.iter().for_each(|event| headers.insert(event.key.as_bytes(), (&event.record).into()));
+        for event in changes.events.iter() {
+            headers.insert(event.key.as_bytes(), (&event.record).into());
+        }
         if !changes.leases.is_empty() {
             self.apply_leases(&changes.leases);
         }
@@ -221,7 +232,7 @@ impl StoreState {
     }
 
     fn publish(&self, metadata: &Metadata, changes: &Changes<'_>) {
-        // A command that was refused leaves an equal copy.
+        // A refused command leaves an unchanged copy of the tokens, which is not a new version of the credentials.
         if changes.tokens.is_some() && self.credentials.read().current().tokens != metadata.tokens {
             self.credentials.write().push(credentials_of(metadata));
         }
@@ -242,17 +253,18 @@ impl StoreState {
         published.settings = metadata.settings.clone();
         published.etcd_addresses = metadata.etcd_addresses.clone();
         published.applied = metadata.applied.clone();
-        // Under the lock, so that no event in the history is newer than the revision that is read next.
+        // The revision is stored under the lock, so that no event in the history is newer than the revision that is read next.
         self.revision.store(metadata.applied.revision, Ordering::Release);
     }
 
     /// Gives up the keys and their history. Their files are removed with their last reader.
     pub(super) fn vacate(&self, awaited_index: u64, snapshot_lock: &Mutex<()>) {
-        // Whoever holds the locks may be waiting for the space that this will free.
+        // The database is abandoned first, because the holder of the locks may be waiting for the space that this will free.
         if let EngineHandle::Disk(engine) = self.engine() {
             engine.rocks().db.abandon();
         }
-        let (_guard, metadata) = (snapshot_lock.lock(), self.metadata.lock());
+        let _guard = snapshot_lock.lock();
+        let metadata = self.metadata.lock();
         if metadata.applied.log_id.is_some_and(|id| id.index >= awaited_index) {
             self.miss_snapshot();
         }
@@ -271,7 +283,7 @@ impl StoreState {
         let new_metadata = engine.get()?.load_metadata().map_err(|error| self.fail(error))?;
         let mut leases = engine.get()?.load_leases().map_err(|error| self.fail(error))?;
         let old = std::mem::replace(&mut *self.engine.write(), engine.clone());
-        // Once the new engine is visible: this drops fills that began earlier and read the old engine.
+        // The cache is cleared once the new engine is visible. This also drops the fills that are still reading the old engine.
         if !failpoint::is_on("cache-outlives-install") {
             self.cache.clear();
         }
@@ -291,15 +303,15 @@ impl StoreState {
         Ok(())
     }
 
-    /// Reads the disk only if `may_wait`.
+    /// Looks up a key in the cache, and then in the engine. It reads the disk only if `may_wait`.
     pub(super) fn look_up(&self, key: &[u8], may_wait: bool) -> Result<Lookup, StorageError> {
         self.check()?;
         let mut token = match self.cache.begin_fill(key) {
             Found::Hit(found) => return Ok(Lookup::Ready(Some(found))),
             Found::Miss(token) => token,
         };
-        // After the token was taken, so that a fill from an engine that was replaced is dropped.
-        let answer = match self.watched(read_current(&self.engine(), key, may_wait)) {
+        // The engine is chosen after the token is taken, so that the cache drops a value from an engine that was replaced meanwhile.
+        let lookup = match self.watched(read_current(&self.engine(), key, may_wait)) {
             Err(ReadFailure::NeedsDisk) => Lookup::NeedsDisk,
             found => Lookup::Ready(found?),
         };
@@ -309,10 +321,10 @@ impl StoreState {
                 token = late;
             }
         }
-        if let Lookup::Ready(Some(found)) = &answer {
+        if let Lookup::Ready(Some(found)) = &lookup {
             self.cache.complete_fill(token, key, found);
         }
-        Ok(answer)
+        Ok(lookup)
     }
 
     pub(super) fn revision(&self) -> Revision {
@@ -331,7 +343,7 @@ impl StoreState {
         })
     }
 
-    /// Unlike [`StoreState::fail`], lets the store go on unless data is corrupt: the read may be retried.
+    /// Notes the error of a read. Unlike [`StoreState::fail`], it fails the store only for corrupt data, because a read can be retried.
     pub(super) fn fail_read(&self, error: StorageError) -> StorageError {
         self.findings.note_read_error(&error);
         error
@@ -353,7 +365,7 @@ fn credentials_of(Metadata { tokens, applied, history, .. }: &Metadata) -> Crede
 fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Option<Versioned>, ReadFailure> {
     let engine = engine.get()?;
     let mut missing = None;
-    // Repeats only if the key is replaced, and that is compacted and cleaned, between its two reads.
+    // A blob takes a second read. The loop repeats only if the key is replaced and its old blob is cleaned up between the two.
     while let Some(Record { header, value }) =
         engine.record(key, may_wait)?.filter(|found| found.header.exists())
     {
@@ -364,9 +376,11 @@ fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Opt
         if let Some(value) = value {
             return Ok(Some(header.with_value(value)));
         }
-        if missing.replace(header.position) == Some(header.position) {
+        // If the record has not changed since the last turn, its blob is really lost.
+        if missing == Some(header.position) {
             return Err(StorageError::missing_value(header.position.revision).into());
         }
+        missing = Some(header.position);
     }
     Ok(None)
 }
@@ -426,7 +440,7 @@ pub(super) struct WriteCounts {
 }
 
 impl WriteCounts {
-    /// The events of a large transaction are only in its files, so it counts by the keys that it adds or removes on balance.
+    /// Counts the writes of a batch. The events of a large transaction are only in its files, so its net change of keys is counted.
     pub(super) fn add(&self, before: &Metadata, changes: &Changes<'_>) {
         let (sets, deletes) = match (&changes.bulk, before.history, changes.history) {
             (Some(_), Some(old), Some(new)) => {

@@ -20,7 +20,7 @@ use crate::error::{ReadFailure, StorageError};
 use crate::state::record::Position;
 use crate::types::{AppliedState, LogId};
 
-/// Page requests that may wait in a view's channel.
+/// The number of requests that may wait in a view's channel.
 const REQUESTS_MAX: usize = 1;
 
 pub struct View {
@@ -37,37 +37,42 @@ enum Source {
 }
 
 enum Request {
-    Page { page: Box<PageRequest>, answer: SyncSender<Result<Page, ReadFailure>> },
-    Leases { after: Option<LeaseId>, leases_max: usize, answer: SyncSender<Result<Vec<Lease>, ReadFailure>> },
-    Blobs { positions: Vec<Position>, answer: SyncSender<Result<Vec<Value>, ReadFailure>> },
+    Page { page: Box<PageRequest>, response: Responder<Page> },
+    Leases { after: Option<LeaseId>, leases_max: usize, response: Responder<Vec<Lease>> },
+    Blobs { positions: Vec<Position>, response: Responder<Vec<Value>> },
 }
 
+type Responder<T> = SyncSender<Result<T, ReadFailure>>;
+
 impl Request {
-    /// The caller may have gone away, so the response may be dropped.
+    /// Reads what is requested, and sends the response. Sending fails only if the caller has gone away, which is ignored.
     fn serve(&self, engine: &WriteBehindEngine, view: &RocksView<'_>) {
         match self {
-            Request::Page { page, answer } => {
+            Request::Page { page, response } => {
                 let scan = |bounds, reverse, visit: VisitRecord<'_>| {
                     let scan = |stretch: &KeyBounds| view.scan_records(stretch, reverse, visit);
                     engine.for_each_stretch(&bounds, reverse, view.revision, scan)
                 };
-                drop(answer.send(fill_page(page, scan, |positions| view.values(positions))));
+                let page = fill_page(page, scan, |positions| view.values(positions));
+                let _ = response.send(page);
             }
-            Request::Leases { after, leases_max, answer } => {
-                drop(answer.send(view.leases(*after, *leases_max).map_err(Into::into)));
+            Request::Leases { after, leases_max, response } => {
+                let leases = view.leases(*after, *leases_max).map_err(Into::into);
+                let _ = response.send(leases);
             }
-            Request::Blobs { positions, answer } => {
+            Request::Blobs { positions, response } => {
                 let copy = |found: Vec<DBPinnableSlice<'_>>| {
                     found.iter().map(|value| Value::copy_from_slice(value)).collect()
                 };
-                drop(answer.send(view.values(positions).map(copy)));
+                let blobs = view.values(positions).map(copy);
+                let _ = response.send(blobs);
             }
         }
     }
 }
 
 impl View {
-    /// Of everything in RocksDB, without buffered writes.
+    /// Opens a view of everything in RocksDB. It does not see the buffered writes.
     pub(super) fn on_disk(
         engine: Arc<WriteBehindEngine>,
         state: Weak<StoreState>,
@@ -77,14 +82,17 @@ impl View {
         let run = move || {
             let view = match RocksView::new(&engine.rocks().db) {
                 Ok(view) => view,
-                Err(error) => return drop(opened.send(Err(error))),
+                Err(error) => {
+                    let _ = opened.send(Err(error));
+                    return;
+                }
             };
             if opened.send(Ok((view.revision, view.log_id))).is_err() {
                 return;
             }
             while let Ok(request) = requested.recv() {
                 let read = || request.serve(&engine, &view);
-                // The allocator returns the memory of a thread when that ends, and this one may be idle for long.
+                // Each read gets a thread of its own. The allocator returns memory when a thread ends, and a view may be idle for long.
                 std::thread::scope(|scope| {
                     let reader = std::thread::Builder::new().name("store-view".into());
                     if reader.spawn_scoped(scope, read).is_err() {
@@ -112,12 +120,12 @@ impl View {
         self.revision
     }
 
-    /// The last applied log entry; `None` before the first, and in a view of an earlier revision.
+    /// Returns the last applied log entry. It is `None` before the first entry, and in a view of an earlier revision.
     pub fn log_id(&self) -> Option<LogId> {
         self.log_id
     }
 
-    /// May read the disk, and waits for pages that others requested before.
+    /// Returns a page of a listing. This may read the disk, and waits for the pages that others have requested before.
     pub fn page(&self, request: &PageRequest) -> Result<Page, ReadFailure> {
         let state = self.state.upgrade();
         if let Some(state) = &state {
@@ -125,7 +133,7 @@ impl View {
         }
         let page = match &self.source {
             Source::Disk(requests) => {
-                ask(requests, |answer| Request::Page { page: request.clone().into(), answer })?
+                ask(requests, |response| Request::Page { page: request.clone().into(), response })?
             }
             Source::Memory(data) => fill_page::<&[u8]>(
                 request,
@@ -153,20 +161,22 @@ impl View {
     /// may read the disk.
     pub fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadFailure> {
         let leases = match &self.source {
-            Source::Disk(requests) => ask(requests, |answer| Request::Leases { after, leases_max, answer })?,
+            Source::Disk(requests) => {
+                ask(requests, |response| Request::Leases { after, leases_max, response })?
+            }
             Source::Memory(data) => Ok(data.leases(after, leases_max)),
             Source::History => return Err(StorageError::refused("the history has no leases").into()),
         };
         self.watched(leases)
     }
 
-    /// Returns values that the pages of a view of the current state [have left out](Page::blobs). This may read the disk.
+    /// Returns blobs that the pages of a view of the current state [have left out](Page::blobs). This may read the disk.
     pub fn blobs(&self, ids: &[BlobId]) -> Result<Vec<Value>, ReadFailure> {
         let Source::Disk(requests) = &self.source else {
             return Err(StorageError::refused("this view has no values apart from their keys").into());
         };
         let positions = ids.iter().map(|id| Position::from(*id)).collect();
-        self.watched(ask(requests, |answer| Request::Blobs { positions, answer })?)
+        self.watched(ask(requests, |response| Request::Blobs { positions, response })?)
     }
 
     /// Lets the store notice the damage that a read has found.
@@ -183,12 +193,12 @@ fn ask<T>(
     requests: &SyncSender<Request>,
     request: impl FnOnce(SyncSender<T>) -> Request,
 ) -> Result<T, StorageError> {
-    let (answer, answered) = sync_channel(1);
-    requests.send(request(answer)).map_err(|_| thread_ended())?;
-    answered.recv().map_err(|_| thread_ended())
+    let (responder, response) = sync_channel(1);
+    requests.send(request(responder)).map_err(|_| thread_ended())?;
+    response.recv().map_err(|_| thread_ended())
 }
 
-/// The thread panicked, since otherwise it ends with the view.
+/// Returns the error for a view whose thread has ended. That thread has panicked, because it otherwise lives as long as the view.
 fn thread_ended() -> StorageError {
     StorageError::Poisoned { reason: "the thread of a view ended".into() }
 }
