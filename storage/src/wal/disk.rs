@@ -14,18 +14,18 @@ use crate::disk_space::lacks_space;
 use crate::durable_fs;
 use crate::page_cache::{self, IoMode, PageWriter, Source};
 
-/// One directory.
+/// The operations on one directory.
 pub(crate) trait Disk: Send + Sync + 'static {
-    /// In no particular order.
+    /// Returns the names of the files, in no particular order.
     fn names(&self) -> io::Result<Vec<String>>;
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Replaces an existing file by an empty one.
+    /// Creates an empty file, which replaces an existing one of that name.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names durable, not the content of the files.
     fn sync(&self) -> io::Result<()>;
-    /// For error messages.
+    /// Returns the path of the directory, for error messages.
     fn path(&self) -> &Path;
 }
 
@@ -34,7 +34,7 @@ pub(crate) trait DiskFile: Send + Sync {
     /// Reads `into.len()` bytes, fewer only at the end of the file.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize>;
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
-    /// Only zeros may follow the bytes in the file: see [`PageWriter::append_at`].
+    /// Writes bytes after which the file has only zeros. [`PageWriter::append_at`] explains that condition.
     fn append_at(&self, source: Source<'_>, at: u64, _mode: IoMode) -> io::Result<()> {
         let mut bytes = vec![0; source.bytes];
         (source.fill)(0, &mut bytes);
@@ -52,7 +52,7 @@ pub(super) struct RealDisk {
     dir: File,
     path: PathBuf,
     is_writable: bool,
-    /// The kernel reports a failed sync only once, but two threads sync the directory.
+    /// A failed sync is remembered, because the kernel reports it only once and two threads sync the directory.
     has_sync_failed: Mutex<bool>,
 }
 
@@ -133,7 +133,7 @@ impl Disk for RealDisk {
 
 struct RealFile {
     file: File,
-    /// Locked during each read and write, because direct I/O is a mode of the whole open file.
+    /// This lock is held during each read and write, because direct I/O is a mode of the whole open file.
     pages: Mutex<PageWriter>,
 }
 

@@ -32,12 +32,12 @@ use crate::durable_fs;
 use crate::error::StorageError;
 use crate::types::{LogId, Throttle, Vote};
 
-/// Entries looked up at once for a read, while appends are blocked.
+/// The number of entries that a read looks up in the index at once. Appends are blocked meanwhile.
 const EXTENT_ENTRIES_MAX: usize = 1024;
-/// A read starts over if entries are truncated or purged meanwhile.
+/// A read starts over if entries are truncated or purged meanwhile, up to this many attempts.
 const READ_ATTEMPTS_MAX: u32 = 16;
 
-/// A directory can be open in one process at a time.
+/// The Raft log in a directory. Only one process at a time can have the directory open.
 pub struct DiskLog<P: Payload> {
     pub(super) shared: Arc<Shared<P>>,
     reader: EntryReader,
@@ -45,7 +45,7 @@ pub struct DiskLog<P: Payload> {
     disk: Arc<dyn Disk>,
 }
 
-/// How a read continues.
+/// The next step of a read.
 enum NextRead {
     Done,
     FromDisk(Extent),
@@ -119,7 +119,7 @@ impl<P: Payload> DiskLog<P> {
         Self::open_on(Arc::new(disk), &parent, options, first_intact)
     }
 
-    /// The end mark is in `parent`.
+    /// Recovers the log in `disk`, and starts its threads. The end mark is in `parent`.
     fn open_on(
         disk: Arc<dyn Disk>,
         parent: &dyn Disk,
@@ -129,9 +129,15 @@ impl<P: Payload> DiskLog<P> {
         let owner = options.owner.as_deref();
         let known = Known { marked: end_mark::read(parent, owner), first_intact };
         let log = recover::recover::<P>(&*disk, &options, known)?;
-        let mark = owner.and_then(|owner| {
-            EndMark::open(parent, owner, log.next_batch - 1).inspect_err(end_mark::warn).ok()
-        });
+        // The log also works without an end mark, so a failure to open it is only a warning.
+        let mark = match owner.map(|owner| EndMark::open(parent, owner, log.next_batch - 1)) {
+            Some(Ok(mark)) => Some(mark),
+            Some(Err(error)) => {
+                end_mark::warn(&error);
+                None
+            }
+            None => None,
+        };
         let log_state = log.tail.state;
         let completions = Arc::new(Completions::default());
         let shared = Arc::new(Shared {
@@ -159,8 +165,10 @@ impl<P: Payload> DiskLog<P> {
         Ok(Self { shared, reader: EntryReader::new(disk.clone()), writer, disk })
     }
 
-    /// Queues an operation that writes about `bytes`. `check` refuses it with an error, or returns whether there is
-    /// anything to do, which is always the case if there is a `done`; `apply` changes the state.
+    /// Queues an operation that writes about `bytes`.
+    ///
+    /// `check` refuses the operation with an error, or returns whether there is anything to do. It must not return `false` if there is a
+    /// `done`. `apply` then changes the state in memory, under the same lock.
     fn queue(
         &self,
         done: Option<OnDurable>,
@@ -176,8 +184,12 @@ impl<P: Payload> DiskLog<P> {
             let mut state = state.lock();
             match check(&state) {
                 Ok(true) => {}
-                Ok(false) => return Ok(()),
+                Ok(false) => {
+                    debug_assert!(done.is_none(), "the callback of an operation would never be called");
+                    return Ok(());
+                }
                 Err(error) => {
+                    // The refusal calls `done`, which must not run under the lock.
                     drop(state);
                     return Err(completions.refuse(done, error));
                 }
@@ -187,11 +199,12 @@ impl<P: Payload> DiskLog<P> {
             state.queue.push_back(QueuedOperation { number, bytes, operation });
         }
         work.notify_one();
+        // If the log has failed meanwhile, the writer will never complete this operation.
         completions.complete_if_failed();
         Ok(())
     }
 
-    /// Adds cached entries of `range` that follow `entries`, or returns where on disk the next ones are.
+    /// Adds the cached entries of `range` that follow `entries`, or returns where the next ones are on disk.
     fn read_cached(
         &self,
         range: &Range<u64>,
@@ -206,7 +219,7 @@ impl<P: Payload> DiskLog<P> {
         let mut left = state.tail.clamp(range.clone());
         if let Some((last, _)) = entries.last() {
             if left.start > last.index + 1 {
-                // The next entries were purged meanwhile; those read before are a complete answer.
+                // The next entries were purged meanwhile. Those that were read before are a complete result.
                 return NextRead::Done;
             }
             left.start = last.index + 1;
@@ -222,7 +235,7 @@ impl<P: Payload> DiskLog<P> {
         state.files_read = Some(Instant::now());
         match state.index.find(left.start..left.end.min(cached_from), EXTENT_ENTRIES_MAX) {
             Some(extent) => NextRead::FromDisk(extent),
-            // Purged on disk already; the bounds will show it.
+            // The entries were already purged on disk. The next attempt sees that in the bounds.
             None => NextRead::StartOver,
         }
     }
@@ -314,6 +327,7 @@ impl<P: Payload> LogStore<P> for DiskLog<P> {
                 match self.reader.read(&extent, bytes_max, &mut weight, &mut entries) {
                     Ok(()) if weight >= bytes_max => return Ok(entries),
                     Ok(()) => {}
+                    // A purge has removed the segment meanwhile, so the read starts over.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                     Err(error) => return Err(error),
                 }
@@ -356,7 +370,7 @@ impl<P: Payload> Drop for DiskLog<P> {
     fn drop(&mut self) {
         self.shared.state.lock().closing = true;
         self.shared.work.notify_one();
-        // Joined, so that everything is written and the directory is free when the log is dropped.
+        // The writer is joined, so that everything is written and the directory is free once the log is dropped.
         if self.writer.take().is_some_and(|writer| writer.join().is_err()) {
             log::error!("the thread that writes the Raft log panicked");
         }

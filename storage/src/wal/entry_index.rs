@@ -1,12 +1,12 @@
-//! Where on disk each entry is, with four bytes per entry.
+//! Records where each entry is on disk, with four bytes per entry.
 //!
-//! Covers what is durable, so it lags behind the callers: it still contains entries that a pending truncation removes,
-//! and lacks pending ones. Readers are not affected, since pending entries are always cached.
+//! The index covers what is durable, so it lags behind the callers: it still contains entries that a pending truncation removes, and lacks
+//! pending entries. Readers are not affected, since pending entries are always cached.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Distance of a record from the beginning of its segment, in bytes of payload.
+/// The distance of a record from the beginning of its segment, in bytes of payload.
 pub(super) type Offset = u32;
 
 /// All existing segments, oldest first.
@@ -17,14 +17,14 @@ pub(crate) struct EntryIndex {
 
 struct IndexedSegment {
     entries: Extent,
-    /// Files differ in size, because they shrink with the free disk space and grow for a large batch.
+    /// The size of the file. Segments differ in size, because they shrink with the free disk space and grow for a large batch.
     file_bytes: u64,
 }
 
 /// Consecutive entries in one segment.
 pub(super) struct Extent {
     pub segment: u64,
-    /// Log index of the first entry; meaningless if there is none.
+    /// The log index of the first entry. It has no meaning if there is no entry.
     pub first: u64,
     pub offsets: Vec<Offset>,
 }
@@ -39,7 +39,7 @@ impl Extent {
 }
 
 impl EntryIndex {
-    /// Approximate size on disk of the entries after `index`.
+    /// Returns the approximate size on disk of the entries after `index`.
     pub(super) fn bytes_after(&self, index: u64) -> u64 {
         let after = |(entries, end): (&Extent, u64)| {
             let skipped = index.saturating_add(1).saturating_sub(entries.first) as usize;
@@ -48,7 +48,7 @@ impl EntryIndex {
         self.with_ends().map(after).sum()
     }
 
-    /// Index of the first of the newest entries that take at most `bytes_max` on disk, approximately; 0 if all fit.
+    /// Returns the first index of the newest entries that take about `bytes_max` or less on disk, or 0 if all entries fit.
     pub(super) fn first_index_within(&self, bytes_max: u64) -> u64 {
         let mut left = bytes_max;
         for (entries, end) in self.with_ends() {
@@ -62,7 +62,7 @@ impl EntryIndex {
         0
     }
 
-    /// All segments, the newest first, each with the approximate end of its entries. All but the newest count as full.
+    /// Returns all segments, newest first, each with the approximate end of its entries. All but the newest count as full.
     fn with_ends(&self) -> impl Iterator<Item = (&Extent, u64)> {
         self.segments.iter().rev().enumerate().map(|(i, IndexedSegment { entries, file_bytes })| {
             let last = entries.offsets.last().copied().map_or(0, u64::from);
@@ -70,7 +70,7 @@ impl EntryIndex {
         })
     }
 
-    /// Numbers of all segments but the newest.
+    /// Returns the numbers of all segments but the newest.
     pub(super) fn closed_segments(&self) -> Vec<u64> {
         let numbers = self.segments.iter().map(|segment| segment.entries.segment);
         numbers.take(self.segments.len().saturating_sub(1)).collect()
@@ -126,7 +126,7 @@ impl EntryIndex {
         purged
     }
 
-    /// The first entries of `range` that are in one segment, at most `count_max`. `None` if the first one is unknown.
+    /// Returns up to `count_max` entries from the start of `range` that are in one segment, or `None` if the first one is unknown.
     pub(super) fn find(&self, range: Range<u64>, count_max: usize) -> Option<Extent> {
         let mut extents = self.segments.iter().map(|segment| &segment.entries);
         let entries = extents.find(|entries| entries.range().contains(&range.start))?;

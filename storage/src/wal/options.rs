@@ -8,26 +8,26 @@ use vaultdb_kv::{DiskBudget, Faults};
 
 use super::sector::SECTOR_BYTES;
 
-/// Offsets in a segment have 32 bits.
+/// The largest segment. Offsets within a segment must fit into 32 bits.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// Size of one file of the log, at most 1 GiB. Files are created in advance and deleted as a whole, so
-    /// larger ones cost more at once and keep purged entries longer.
+    /// The size of one file of the log, at most 1 GiB. Files are created in advance and deleted as a whole, so larger ones cost more at
+    /// once and keep purged entries longer.
     pub segment_bytes: usize,
-    /// Size of the decoded entries kept in memory, besides those that are not durable yet.
+    /// The size of the decoded entries that are kept in memory, besides those that are not durable yet.
     pub cache_bytes: usize,
-    /// Size of the queued appends at which further ones wait.
+    /// Further appends wait once the queued ones have this size.
     pub queue_bytes_max: usize,
     /// If an append waits longer than this for the queue, the log fails for good.
     pub queue_wait_max: Duration,
-    /// Injected disk faults.
+    /// The disk faults that tests inject.
     pub faults: Arc<Faults>,
-    /// Segments are smaller while the disk is nearly full.
+    /// The budget of the disk, which makes segments smaller while the disk is nearly full.
     pub disk: Arc<DiskBudget>,
-    /// Tells this log from earlier ones in the same place. Without it, the end mark is neither checked nor written.
+    /// The owner distinguishes this log from earlier ones in the same directory. Without it, the end mark is neither checked nor written.
     pub owner: Option<String>,
     /// A directory on another disk, to which a member moves its log.
     pub place: Option<PathBuf>,

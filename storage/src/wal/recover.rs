@@ -23,7 +23,7 @@ use super::tail::Tail;
 use crate::error::StorageError;
 use crate::types::LogId;
 
-/// Why a complete batch, whose checksums match, is refused.
+/// The reason to refuse a complete batch whose checksums match.
 enum Refusal {
     /// It contradicts the batches before it.
     Corrupt(String),
@@ -40,17 +40,17 @@ impl<T: Into<String>> From<T> for Refusal {
 const FIRST_SEGMENT: u64 = 1;
 const FIRST_BATCH: u64 = 1;
 
-/// Everything in it is durable.
+/// The log as it was found on disk. Everything in it is durable.
 pub(crate) struct RecoveredLog<P> {
     pub tail: Tail<P>,
     pub(super) index: EntryIndex,
-    /// Where the next batch is written.
+    /// The segment to which the next batch is written.
     pub(super) active: Segment,
     pub next_sector: u64,
     pub next_batch: u64,
 }
 
-/// What is known about a log from outside of it.
+/// The facts about a log that come from outside its segments.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Known {
     /// The batch in the end mark.
@@ -93,7 +93,7 @@ pub(crate) fn recover<P: Payload>(
     Ok(RecoveredLog { tail, index, active, next_sector: end.sector, next_batch: batch })
 }
 
-/// Returns them in order.
+/// Returns the numbers of the segments in ascending order.
 pub(super) fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>, StorageError> {
     let names = disk.names().map_err(StorageError::cannot("list the files in", disk.path()))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::parse_name(name)).collect();
@@ -122,7 +122,7 @@ fn repair_end<P>(disk: &dyn Disk, scan: &Scan<'_, P>, end: &LogEnd<'_>, sectors:
     file.sync()?;
     segment::fill(&**file, *size, sectors.max(size.div_ceil(sector_bytes)), &AtomicBool::new(false))?;
     disk.sync()?;
-    // From both ends, so that a crash leaves no gap.
+    // Unused segments are removed newest first and purged ones oldest first, so that a crash leaves no gap.
     for number in end.unused.iter().rev().chain(&scan.purged) {
         disk.remove(&segment::name(*number))?;
         disk.sync()?;
@@ -135,25 +135,25 @@ struct LogEnd<'a> {
     reader: SectorReader<'a>,
     /// The first sector after that batch.
     sector: u64,
-    /// The first sector after an incomplete batch that follows; at most `sector` if there is none.
+    /// The first sector after an incomplete batch that follows. It is at most `sector` if there is no such batch.
     incomplete_end: u64,
-    /// Later segments without a complete batch.
+    /// The later segments, which have no complete batch.
     unused: Vec<u64>,
 }
 
 struct Scan<'a, P> {
     disk: &'a dyn Disk,
     cache_bytes: usize,
-    /// The one that is being read.
+    /// The number of the segment that is being read.
     segment: u64,
     tail: Tail<P>,
     index: EntryIndex,
-    /// Number of the next batch, and its payload as far as it has been read.
+    /// The number of the next batch, and its payload as far as it has been read.
     batch: u64,
     payload: Vec<u8>,
-    /// Indexes of entries in segments that no longer exist.
+    /// The indexes of the entries in segments that no longer exist.
     missing: Range<u64>,
-    /// Segments whose entries are all purged.
+    /// The segments whose entries are all purged.
     purged: Vec<u64>,
 }
 
@@ -172,15 +172,18 @@ impl<'a, P: Payload> Scan<'a, P> {
         }
     }
 
+    /// Replays all segments, and returns where the log ends. `marked` is the batch in the end mark.
     fn read_all(&mut self, numbers: &[u64], marked: u64) -> Result<LogEnd<'a>, StorageError> {
         let mut end: Option<LogEnd<'a>> = None;
         let mut has_ended = false;
         for number in numbers {
-            let expected = std::mem::replace(&mut self.segment, *number) + 1;
+            let expected = self.segment + 1;
+            self.segment = *number;
             if end.is_some() && *number != expected {
                 return Err(corrupt(self.disk, format!("{} is missing", segment::name(expected))));
             }
             let mut reader = SectorReader::open(self.disk, *number)?;
+            // After the end of the log, a segment must be empty.
             if let Some(end) = end.as_mut().filter(|_| has_ended) {
                 let used = self.check_rest(&mut reader, 0)?;
                 if used > 0 {
@@ -197,13 +200,15 @@ impl<'a, P: Payload> Scan<'a, P> {
             if end.is_none() && sector == 0 && *number != FIRST_SEGMENT {
                 return Err(self.incomplete(*number, 0, "begins the first file"));
             }
+            // The log ends at an incomplete batch, or in a segment without any batch.
             has_ended = incomplete_end > sector || sector == 0;
             match &mut end {
-                // Nothing in it was ever durable, so it is created again when it is needed.
+                // Nothing in this segment was ever durable, so it is removed and created again when it is needed.
                 Some(end) if sector == 0 => end.unused.push(*number),
                 _ => end = Some(LogEnd { reader, sector, incomplete_end, unused: Vec::new() }),
             }
         }
+        // The end mark names a batch that was durable, so the log must include it.
         if self.batch <= marked && !failpoint::is_on("log-end-unchecked") {
             let reason = format!(
                 "it has lost its end: batches {} to {marked} were durable, and are missing",
@@ -214,7 +219,7 @@ impl<'a, P: Payload> Scan<'a, P> {
         end.ok_or_else(|| corrupt(self.disk, "there is no segment"))
     }
 
-    /// If earlier segments were purged, the first remaining one had been durable before, so it must be valid.
+    /// Takes the batch number from the first segment. If earlier ones were purged, this one was durable by then, so it must be valid.
     fn read_first_batch_number(&mut self, reader: &mut SectorReader<'a>) -> Result<(), StorageError> {
         let number = reader.number;
         if number == FIRST_SEGMENT {
@@ -240,7 +245,8 @@ impl<'a, P: Payload> Scan<'a, P> {
     ) -> Result<u64, StorageError> {
         let number = reader.number;
         self.payload.clear();
-        let (mut begin, mut at) = (0, 0);
+        let mut begin = 0;
+        let mut at = 0;
         while let Some(bytes) = reader.sector(at)? {
             let Sector::Valid(valid) = sector::parse(bytes, number, at) else { break };
             if valid.batch != self.batch || valid.first != self.payload.is_empty() {
@@ -251,7 +257,8 @@ impl<'a, P: Payload> Scan<'a, P> {
             if valid.last {
                 self.index.add_segment(number, reader.size);
                 self.apply_batch(begin, is_first_segment).map_err(|refusal| {
-                    let (batch, name) = (self.batch, segment::name(number));
+                    let batch = self.batch;
+                    let name = segment::name(number);
                     match refusal {
                         Refusal::Corrupt(reason) => {
                             corrupt(self.disk, format!("batch {batch} in {name}: {reason}"))
@@ -277,7 +284,8 @@ impl<'a, P: Payload> Scan<'a, P> {
     /// Checks that nothing but an incomplete batch follows in the segment. Returns the first sector after that.
     fn check_rest(&self, reader: &mut SectorReader<'a>, from: u64) -> Result<u64, StorageError> {
         let number = reader.number;
-        let (mut end, mut at) = (from, from);
+        let mut end = from;
+        let mut at = from;
         while let Some(bytes) = reader.sector(at)? {
             match sector::parse(bytes, number, at) {
                 Sector::Empty => {}
@@ -293,7 +301,8 @@ impl<'a, P: Payload> Scan<'a, P> {
     }
 
     fn incomplete(&self, segment: u64, sector: u64, reason: &str) -> StorageError {
-        let (batch, name) = (self.batch, segment::name(segment));
+        let batch = self.batch;
+        let name = segment::name(segment);
         corrupt(self.disk, format!("batch {batch} is incomplete, but sector {sector} of {name} {reason}"))
     }
 
@@ -305,7 +314,9 @@ impl<'a, P: Payload> Scan<'a, P> {
         while at < payload.len() {
             let bytes = record::verify(&payload[at..])?;
             let record = record::parse(bytes).map_err(Refusal::UnknownFormat)?;
-            if matches!(record, Record::State(_)) != (base + at == 0) {
+            let is_state = matches!(record, Record::State(_));
+            let begins_segment = base + at == 0;
+            if is_state != begins_segment {
                 return Err("a segment must begin with its only state record".into());
             }
             let offset = Offset::try_from(base + at).map_err(|_| "a segment is too large")?;
@@ -364,7 +375,7 @@ impl<'a, P: Payload> Scan<'a, P> {
                 if end(Some(upto)) <= end(state.purged) {
                     return Err(format!("purged up to {upto:?} in the state {state:?}").into());
                 }
-                drop(self.tail.purge(upto));
+                self.tail.purge(upto);
                 self.purged.extend(self.index.purge(upto.index));
                 self.missing.start = self.missing.start.max(end(Some(upto)));
             }
@@ -380,7 +391,7 @@ impl<'a, P: Payload> Scan<'a, P> {
         Ok(())
     }
 
-    /// All entries before this one are purged or missing.
+    /// Returns the index before which all entries are purged or missing.
     fn first_index(&self) -> u64 {
         self.missing.start.max(self.missing.end)
     }
@@ -400,7 +411,7 @@ impl<'a, P: Payload> Scan<'a, P> {
 pub struct LogReport {
     /// The first damage that was found.
     pub damage: Option<String>,
-    /// `None` if the end of the log is damaged. The node may then have forgotten a vote or an entry that others rely on.
+    /// This is `None` if the end of the log is damaged. The node may then have forgotten a vote or an entry that others rely on.
     pub intact: Option<IntactLog>,
 }
 
@@ -415,7 +426,7 @@ pub struct IntactLog {
 }
 
 impl IntactLog {
-    /// Whether the log has all entries after this one.
+    /// Returns whether the log has all entries after `applied`.
     pub fn continues(&self, applied: Option<LogId>) -> bool {
         applied.map_or(0, |id| id.index + 1) >= self.first_index
     }
@@ -428,6 +439,7 @@ impl IntactLog {
 /// `marked` is the batch in the end mark.
 pub(super) fn inspect<P: Payload>(disk: &dyn Disk, marked: u64) -> Result<LogReport, StorageError> {
     let mut numbers = segment_numbers(disk)?;
+    // The check must read the disk, not the page cache.
     for file in numbers.iter().filter_map(|number| disk.open(&segment::name(*number)).ok()) {
         file.evict(None);
     }
@@ -437,7 +449,8 @@ pub(super) fn inspect<P: Payload>(disk: &dyn Disk, marked: u64) -> Result<LogRep
         match scan.read_all(&numbers, marked) {
             Ok(_) => {
                 let damage = damage.or(scan.check_beginning().err().map(|error| error.to_string()));
-                let (state, first_index) = (scan.tail.state, scan.first_index());
+                let state = scan.tail.state;
+                let first_index = scan.first_index();
                 let intact =
                     IntactLog { first_segment, first_index, committed: state.committed, last: state.last };
                 return Ok(LogReport { damage, intact: Some(intact) });

@@ -12,18 +12,18 @@ use super::sector::SECTOR_BYTES;
 use crate::disk_space::lacks_space;
 use crate::page_cache::{IoMode, Source};
 
-/// Zeros written between two syncs: about a millisecond, by which concurrent appends may be delayed. With 1 MiB their
-/// p99 under load doubled.
+/// The amount of zeros that is written between two syncs. It takes about a millisecond, by which concurrent appends may be delayed. With 1
+/// MiB, their p99 under load doubles.
 const FILL_BYTES: usize = 256 << 10;
 
-/// Batches of this average size cost more to write twice than the metadata of their syncs does.
+/// From this average size of the batches on, filling a segment with zeros costs more than the metadata commits that it saves.
 const LARGE_BATCH_SECTORS: u64 = 96;
 
 const SUFFIX: &str = ".seg";
 const UNFINISHED_SUFFIX: &str = ".seg.new";
 const DIGITS: usize = 16;
 
-/// Numbers are consecutive.
+/// One file of the log. Segments have consecutive numbers.
 #[derive(Clone)]
 pub(super) struct Segment {
     pub number: u64,
@@ -37,7 +37,7 @@ impl Segment {
     }
 }
 
-/// How a segment is created.
+/// The description of a segment that is to be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NewSegment {
     pub number: u64,
@@ -47,7 +47,7 @@ pub(super) struct NewSegment {
 }
 
 impl NewSegment {
-    /// The one after `active`, of which `batches` have taken `used_sectors`.
+    /// Describes the segment that follows `active`, in which `batches` have taken `used_sectors`.
     pub(super) fn after(active: &Segment, sectors: u64, batches: u64, used_sectors: u64) -> Self {
         Self {
             number: active.number + 1,
@@ -67,7 +67,7 @@ pub(crate) fn parse_name(name: &str) -> Option<u64> {
     digits.parse().ok().filter(|_| is_canonical)
 }
 
-/// Whether the creation of this segment was interrupted.
+/// Returns whether this is the file of a segment whose creation was interrupted.
 pub(super) fn is_unfinished(name: &str) -> bool {
     name.ends_with(UNFINISHED_SUFFIX)
 }
@@ -78,12 +78,13 @@ pub(super) fn create(disk: &dyn Disk, new: NewSegment, stop: &AtomicBool) -> io:
     let NewSegment { number, sectors, is_filled } = new;
     let unfinished = format!("{number:0DIGITS$}{UNFINISHED_SUFFIX}");
     let file = disk.create(&unfinished)?;
-    // Filling meets the cause of a failure again, unless the file system just cannot allocate.
+    // If the allocation fails, the file is filled instead. A real fault then shows again, whereas missing support does not matter.
     let is_allocated = !is_filled && file.allocate(sectors * SECTOR_BYTES as u64).is_ok();
-    if let Err(error) = if is_allocated { file.sync() } else { fill(&*file, 0, sectors, stop) } {
+    let prepared = if is_allocated { file.sync() } else { fill(&*file, 0, sectors, stop) };
+    if let Err(error) = prepared {
         if lacks_space(&error) {
-            // Frees the space for others. The first error is the one to report.
-            drop(disk.remove(&unfinished));
+            // The removal frees the space for others. If it fails too, the first error is still the one to report.
+            let _ = disk.remove(&unfinished);
         }
         return Err(error);
     }
@@ -100,7 +101,7 @@ pub(super) fn fill(file: &dyn DiskFile, from: u64, sectors: u64, stop: &AtomicBo
         if stop.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        // Up to the next multiple, so that all later writes are aligned.
+        // Each write ends at a multiple of `FILL_BYTES`, so that all but the first are aligned.
         let length = (FILL_BYTES as u64 - at % FILL_BYTES as u64).min(end - at);
         let zeros = Source { bytes: length as usize, fill: &|_, part| part.fill(0) };
         file.append_at(zeros, at, IoMode::Direct)?;

@@ -118,14 +118,14 @@ fn create_segments(
                 completions.fail(&format!("cannot create segment {}: {error}", new.number));
             }
         }
-        // The log may have been closed meanwhile.
-        drop(created.send(result));
+        // The log may have been closed meanwhile, and then nobody receives the segment.
+        let _ = created.send(result);
     }
 }
 
 fn remove_segments(disk: &dyn Disk, removals: &Receiver<Removal>, completions: &Completions) {
     for removal in removals {
-        // The end of this turn frees a `Removal::Memory`.
+        // A `Removal::Memory` needs no work: it is freed at the end of this iteration.
         let Removal::Segments(numbers) = removal else { continue };
         for number in numbers {
             // Each removal is synced, so that a crash cannot leave a gap between segments.

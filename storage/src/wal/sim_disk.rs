@@ -27,7 +27,7 @@ pub enum Call {
 /// The content of each file by name.
 pub type Image = BTreeMap<String, Vec<u8>>;
 
-/// What the files of a disk may take. Beyond that, calls fail with `ENOSPC`. Overwriting needs no space.
+/// The limits of a disk. Beyond them, calls fail with `ENOSPC`. Overwriting needs no space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capacity {
     /// No file grows if all files together would then be larger than this.
@@ -48,7 +48,7 @@ pub struct SimDisk(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     state: Mutex<State>,
-    /// Signalled when syncs may continue.
+    /// This is signalled when syncs may continue.
     resumed: Condvar,
     /// Each removal takes this lock.
     removals: Mutex<()>,
@@ -74,7 +74,7 @@ struct Content {
 }
 
 impl SimDisk {
-    /// A disk on which all files of `image` are durable.
+    /// Returns a disk on which all files of `image` are durable.
     pub fn with(image: &Image) -> Self {
         let names: BTreeMap<_, _> = image.keys().cloned().zip(0..).collect();
         let files = image.values().map(|content| Content { now: content.clone(), durable: content.clone() });
@@ -82,13 +82,13 @@ impl SimDisk {
         Self(Arc::new(Inner { state: Mutex::new(state), ..Inner::default() }))
     }
 
-    /// What a killed process leaves: the current content of all files.
+    /// Returns what a killed process leaves: the current content of all files.
     pub fn image(&self) -> Image {
         let state = self.0.state.lock();
         state.names.iter().map(|(name, id)| (name.clone(), state.files[*id].now.clone())).collect()
     }
 
-    /// What a power loss leaves: everything synced, and those of the other sectors that `keep` selects.
+    /// Returns what a power loss leaves: everything that was synced, and the unsynced sectors that `keep` selects.
     pub fn crash(&self, mut keep: impl FnMut(&str, usize) -> bool) -> Image {
         let state = self.0.state.lock();
         let mut image = Image::new();
@@ -127,7 +127,7 @@ impl SimDisk {
         self.0.state.lock().sync_time = time;
     }
 
-    /// Files that are larger already stay as they are.
+    /// Limits the disk from now on. Files that already exceed the capacity stay as they are.
     pub fn set_capacity(&self, capacity: Capacity) {
         self.0.state.lock().capacity = capacity;
     }
@@ -212,7 +212,9 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        drop(self.hold_removals());
+        // The removal waits here while a test holds removals back.
+        let hold = self.hold_removals();
+        drop(hold);
         let mut state = self.0.state.lock();
         state.call(Call::Remove)?;
         state.file(name)?;
@@ -256,7 +258,8 @@ impl DiskFile for SimFile {
         let called = state.call(Call::Write);
         // A failed write may have written a part.
         let bytes = if called.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
-        let (at, end) = (at as usize, at as usize + bytes.len());
+        let at = at as usize;
+        let end = at + bytes.len();
         let now = &mut state.files[self.id].now;
         now.resize(now.len().max(end), 0);
         now[at..end].copy_from_slice(bytes);

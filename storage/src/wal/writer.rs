@@ -1,8 +1,10 @@
 //! The thread that writes the log: it takes all queued operations, writes them as one batch, syncs once, and completes
 //! them.
 //!
-//! There is no timer: while a batch is being written, the next operations queue up. Invariant: a batch is written only
-//! once the previous one is durable, which recovery relies on. It waits for disk space. After any other failure nothing more is written.
+//! There is no timer: while a batch is being written, the next operations queue up. If the disk is full, the writer waits for space. After
+//! any other failure it writes nothing more.
+//!
+//! Invariant: a batch is written only once the previous one is durable, which recovery relies on.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,17 +31,17 @@ use crate::types::{LogId, Vote};
 
 /// A larger batch saves nothing, and its first operations would wait longer.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// For so long after entries were read from the files, new ones are expected to be read as well.
+/// For this long after entries were read from the files, new entries are expected to be read from there as well.
 const READERS_AWAITED: Duration = Duration::from_secs(1);
-/// Entries evicted from the cache after one batch, so that no batch takes long.
+/// The most entries that are evicted from the cache after one batch, so that no batch takes long.
 const EVICTED_MAX: usize = 8192;
 /// The next segment is created once 1/4 of the current one is used: early enough on a busy disk, and never on an idle
 /// node.
 const PREPARE_AT_DIVISOR: u64 = 4;
-/// How often an injected delay checks whether the fault was cleared.
+/// An injected delay checks at this interval whether the fault was cleared.
 const DELAY_SLICE: Duration = Duration::from_millis(5);
 
-/// An offset counts from the first record of the batch that is not the state.
+/// A change to the entry index. An offset counts from the first record of the batch that is not the state record.
 enum IndexChange {
     Append { index: u64, offset: usize },
     Truncate { end: u64 },
@@ -58,12 +60,12 @@ pub(super) struct Writer<P> {
     /// The state on disk, and the state after `records`.
     durable: LogState,
     state: LogState,
-    /// As the callers know it.
+    /// The committed id as the callers know it, which may be ahead of the one on disk.
     committed: Option<LogId>,
     /// The batch that is being gathered, and what it does to the entry index.
     records: Vec<u8>,
     index_changes: Vec<IndexChange>,
-    /// Where the offsets of the last written batch begin in its segment, in bytes of payload.
+    /// The position in its segment from which the offsets of the last written batch count, in bytes of payload.
     base: usize,
     evicted: Vec<CachedEntry<P>>,
 }
@@ -105,7 +107,7 @@ impl<P: Payload> Writer<P> {
                 return;
             }
         }
-        // The log is closed in order: saving the committed id avoids a replay.
+        // The log is being closed normally. Saving the committed id avoids a replay at the next start.
         self.add_committed();
         if let Err(error) = self.shared.completions.check().and_then(|()| self.write_batch()) {
             self.shared.completions.fail(&error.to_string());
@@ -136,12 +138,13 @@ impl<P: Payload> Writer<P> {
         let end = last.number + 1;
         let bytes = operations.iter().map(|queued| queued.bytes).sum();
         for queued in operations.iter_mut() {
-            // If this takes several batches, only earlier operations are durable after all but the last.
+            // The operations may take several batches. Until the last one is synced, only those before `begin` count as durable.
             self.add_operation(&mut queued.operation, begin)?;
         }
         self.add_committed();
         self.write_batch()?;
         assert_eq!(self.durable, self.state, "the log would acknowledge what it has not synced");
+        // The callers are told first, because they need not wait for the index and the cache.
         self.shared.completions.complete(end, operations.len(), bytes);
         self.publish(end);
         operations.clear();
@@ -167,6 +170,7 @@ impl<P: Payload> Writer<P> {
                 self.state.vote = Some(*vote);
             }
             Operation::CloseSegment => {
+                // The segment now counts as full, so the next batch goes to a new one.
                 self.active.sectors = self.next_sector;
                 // Only a batch begins a segment, and repeating the vote changes nothing.
                 if let Some(vote) = self.state.vote {
@@ -204,14 +208,24 @@ impl<P: Payload> Writer<P> {
             return Ok(());
         }
         let mut needed = sector::sectors_for(self.records.len());
-        if self.next_sector > 0 && self.next_sector + needed > self.active.sectors {
+        // A batch never spans two segments. An empty segment is not replaced: it grows below if the batch needs that.
+        let needs_new_segment = self.next_sector > 0 && self.next_sector + needed > self.active.sectors;
+        if needs_new_segment {
             let disk = self.shared.options.disk.clone();
             self.active = retry_while_full(&disk, || self.allocator.take(self.next_segment()))?;
-            (self.next_sector, self.first_written) = (0, (0, self.next_batch));
+            self.next_sector = 0;
+            self.first_written = (0, self.next_batch);
         }
         if self.next_sector == 0 {
-            // Each segment begins with the state before it.
+            // Each segment begins with the state of the log before it, so that earlier segments can be purged. The state record is
+            // appended, and then rotated to the front.
+            let record_bytes = self.records.len();
             record::put(&mut self.records, &Record::State(self.durable));
+            debug_assert_eq!(
+                self.records.len() - record_bytes,
+                STATE_BYTES,
+                "the rotation would split a record"
+            );
             self.records.rotate_right(STATE_BYTES);
             needed = sector::sectors_for(self.records.len());
             if needed > self.active.sectors {
@@ -231,6 +245,7 @@ impl<P: Payload> Writer<P> {
         let begun = Instant::now();
         self.sync(begun)?;
         self.shared.fsyncs.record(begun.elapsed());
+        // The mark may only name a durable batch, so it advances after the sync.
         self.mark_end();
 
         self.base =
@@ -244,9 +259,10 @@ impl<P: Payload> Writer<P> {
         Ok(())
     }
 
-    /// A batch bypasses the page cache, unless a follower is behind and will soon need it from the file.
+    /// Writes the batch without syncing it. It bypasses the page cache, unless a follower is behind and will soon need it from the file.
     fn write_sectors(&self) -> io::Result<()> {
-        let (Segment { number, file, .. }, records) = (&self.active, &self.records);
+        let Segment { number, file, .. } = &self.active;
+        let records = &self.records;
         let at = self.next_sector * SECTOR_BYTES as u64;
         let fill = |offset, part: &mut [u8]| {
             sector::frame_part(part, offset, *number, self.next_sector, self.next_batch, records)
@@ -257,7 +273,8 @@ impl<P: Payload> Writer<P> {
         file.append_at(sectors, at, if is_read { IoMode::Cached } else { IoMode::Direct })
     }
 
-    /// A forgotten vote could elect two leaders, and a new file is the likeliest to vanish. So those wait for the mark.
+    /// Advances the end mark. The writer waits for the mark only after a new vote or a new segment: a forgotten vote could elect two
+    /// leaders, and a new file is the likeliest to vanish.
     fn mark_end(&mut self) {
         let Some(mark) = &mut self.mark else { return };
         mark.advance(self.next_batch);
@@ -311,6 +328,7 @@ impl<P: Payload> Writer<P> {
             let cache_bytes = self.shared.options.cache_bytes;
             state.tail.evict(cache_bytes, durable_end, EVICTED_MAX, &mut self.evicted);
         }
+        // The evicted entries are freed outside the lock.
         self.evicted.clear();
         self.allocator.remove(purged);
         self.records.clear();
@@ -332,10 +350,10 @@ impl<P> Drop for PanicGuard<P> {
     }
 }
 
-/// What the callers of the log and its writer thread share.
+/// The data that the callers of the log share with its writer thread.
 pub(super) struct Shared<P> {
     pub state: Mutex<State<P>>,
-    /// Signalled when an operation is queued or the log is closing.
+    /// This is signalled when an operation is queued or the log is closing.
     pub work: Condvar,
     pub completions: Arc<Completions>,
     pub fsyncs: Arc<Histogram>,
@@ -346,10 +364,10 @@ pub(super) struct State<P> {
     pub tail: Tail<P>,
     pub index: EntryIndex,
     pub queue: VecDeque<QueuedOperation<P>>,
-    /// Incremented whenever entries may be replaced.
+    /// This counts the truncations, so that a read can notice that its entries may have been replaced.
     pub truncations: u64,
     pub active: ActiveSegment,
-    /// When entries were last read that are no longer cached.
+    /// The time of the last read of entries that were no longer cached.
     pub files_read: Option<Instant>,
     pub closing: bool,
 }
@@ -358,7 +376,7 @@ pub(super) struct State<P> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ActiveSegment {
     pub number: u64,
-    /// Durable sectors, which are never written again.
+    /// The number of durable sectors, which are never written again.
     pub sectors: u64,
 }
 
@@ -373,6 +391,6 @@ pub(super) enum Operation<P> {
     Vote(Vote),
     CloseSegment,
     Truncate(Option<LogId>),
-    /// With the entries removed from the cache, which are dropped on another thread.
+    /// A purge carries the entries that it has removed from the cache, so that another thread can free them.
     Purge(LogId, VecDeque<CachedEntry<P>>),
 }
