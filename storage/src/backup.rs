@@ -26,7 +26,7 @@ pub struct BackupFile<R = File> {
     source: BufReader<R>,
     decoder: BackupDecoder,
     buffer: Vec<u8>,
-    /// What followed the trailer.
+    /// The bytes that followed the trailer.
     padding: Vec<u8>,
 }
 
@@ -72,7 +72,7 @@ impl<R: Read> BackupFile<R> {
         hash.digest()
     }
 
-    /// `None` after the end. Data after the end is an error.
+    /// Returns the next piece, or `None` after the end. Data after the end is an error.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
         loop {
             let wanted = self.decoder.wants();

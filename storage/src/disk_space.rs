@@ -24,7 +24,7 @@ pub(crate) const NO_SPACE: &str = "No space left on device";
 /// The text of `EDQUOT` contains this in each C library, with or without a capital.
 const NO_QUOTA: &str = "uota exceeded";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// After that the write fails, and the node exits.
+/// A write waits this long for space. Then it fails, and the node exits.
 const SPACE_WAIT_MS_MAX: u64 = 3_600_000;
 
 /// Returns whether the error reports a lack of space, of inodes or of quota.
@@ -82,8 +82,8 @@ pub fn check_space_to_start(data_dir: &Path) -> io::Result<()> {
     let bytes = volume.ballast_bytes.min(volume.free_bytes / 2).max(START_BYTES_MIN);
     let probe = Ballast { path: data_dir.join(PROBE_FILE) };
     let allocated = probe.resize(bytes);
-    // The next start removes a probe that stays.
-    drop(probe.resize(0));
+    // If the removal fails, the next start removes the probe.
+    let _ = probe.resize(0);
     allocated.or_else(|error| if lacks_space(&error) { Err(error) } else { Ok(()) })
 }
 

@@ -1,7 +1,8 @@
-//! Durable state of a node: the Raft log, the state machine on RocksDB with its cache, and snapshots.
+//! The durable state of a node: the Raft log, the state machine on RocksDB with its cache, and snapshots. This crate depends on neither
+//! openraft nor actix.
 //!
-//! Does not depend on openraft or actix. Invariant: the data and the id of the last applied log entry change in one
-//! atomic write, so the state after a crash is always that of a prefix of the log.
+//! Invariant: the data and the id of the last applied log entry change in one atomic write, so the state after a crash is always that of a
+//! prefix of the log.
 //!
 //! Where to start reading:
 //!
@@ -13,7 +14,7 @@
 //! - `usage/` adds up keys, bytes and writes for `vaultdb du`.
 //! - `wal/mod.rs` explains the Raft log.
 
-// For the helpers in `tests/storage/common`, which unit tests use as well.
+// This name is for the helpers in `tests/storage/common`, which unit tests use as well.
 #[cfg(test)]
 extern crate self as vaultdb_storage;
 

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::durable_fs;
 
-/// Direct I/O needs addresses, offsets and lengths that are multiples of the disk's sector. This is one for nearly all disks.
+/// Direct I/O needs addresses, offsets and lengths that are multiples of the disk's sector. This size is one on nearly all disks.
 const PAGE_BYTES: usize = 4096;
 /// A longer write is split, which limits the buffer.
 const PIECE_BYTES_MAX: usize = 1 << 20;
@@ -25,7 +25,7 @@ pub(crate) enum IoMode {
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'f> {
     pub(crate) bytes: usize,
-    /// Sets all bytes of the part that begins at an offset. That is a multiple of the size of a page.
+    /// This function sets all bytes of the piece that begins at an offset. The offset is a multiple of the page size.
     pub(crate) fill: &'f dyn Fn(usize, &mut [u8]),
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct PageWriter {
 }
 
 impl PageWriter {
-    /// Must precede any other read or write of the file.
+    /// Ends a series of appends. It must precede any other read or write of the file.
     pub(crate) fn release(&mut self, file: &File) -> io::Result<()> {
         self.end = None;
         self.set_mode(file, IoMode::Cached)
@@ -84,6 +84,11 @@ impl PageWriter {
 
     fn write_pages(&mut self, file: &File, source: Source<'_>, at: u64, mode: IoMode) -> io::Result<()> {
         self.set_mode(file, mode)?;
+        debug_assert_eq!(
+            self.partial_page.len() as u64,
+            at % PAGE_BYTES as u64,
+            "the write would not begin at a page boundary"
+        );
         let start = self.partial_page.len();
         let end = start + source.bytes;
         let pages = aligned(&mut self.buffer, end.next_multiple_of(PAGE_BYTES));
@@ -147,7 +152,9 @@ pub(crate) fn evict_path(path: &Path) {
 /// Evicts the files of a directory whose names are chosen.
 pub(crate) fn evict_dir(dir: &Path, is_chosen: impl Fn(&str) -> bool) {
     let names = durable_fs::names(dir).unwrap_or_default();
-    names.iter().filter(|name| is_chosen(name)).for_each(|name| evict_path(&dir.join(name)));
+    for name in names.iter().filter(|name| is_chosen(name)) {
+        evict_path(&dir.join(name));
+    }
 }
 
 #[cfg(test)]

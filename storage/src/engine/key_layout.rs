@@ -3,7 +3,7 @@
 //! ```text
 //! 0x00 'E' position block of events up to that revision (u64) and index (u32), both big endian
 //! 0x00 'Q'          quotas
-//! 0x00 'S'          key of the sessions in etcd's place
+//! 0x00 'S'          key of the sessions in etcd mode
 //! 0x00 'a'          applied log id and revision, written with every batch
 //! 0x00 'b'          how far this node has moved large values out of their records
 //! 0x00 'c'          clock of the idempotency records
@@ -32,8 +32,8 @@
 //! 0x00 'y' name     entry of the staging area, without a version byte if it is empty
 //! 0x01 key          1, revision (u64, big endian), value: a plain record, which the previous release can read
 //!                   2, header (postcard), value: any other record with its value
-//!                   3, header and length of the value (postcard): a record whose value is apart
-//! 0x02 position     a value that is apart. All bits of the position are inverted
+//!                   3, header and length of the value (postcard): a record whose value is a blob
+//! 0x02 position     a blob. All bits of the position are inverted
 //! 0x03 position     the same for a record without an event, with the index first and not inverted: in the order of the keys
 //! ```
 //! All other values under 0x00 are a version byte and a postcard encoding. A single key space means a single memtable, so a
@@ -84,7 +84,7 @@ pub(crate) const AFTER_STAGED: &[u8] = &[0x00, b'z'];
 pub(crate) const DATA: u8 = 0x01;
 const VALUE: u8 = 0x02;
 const COPIED_VALUE: u8 = 0x03;
-/// Sorts after everything under [`DATA`].
+/// This key sorts after everything under [`DATA`].
 const AFTER_DATA: &[u8] = &[VALUE];
 /// This key sorts after all others, and never has a value.
 pub(crate) const UNUSED: &[u8] = &[0xff];
@@ -110,13 +110,13 @@ pub(crate) fn with_data_key<T>(key: &[u8], f: impl FnOnce(&[u8]) -> T) -> T {
     }
 }
 
-/// The engine's bounds for a range of user keys: the lower one is inclusive, the upper one exclusive.
+/// Returns the engine's bounds for a range of user keys. The lower bound is inclusive, and the upper one exclusive.
 pub(crate) fn data_bounds(bounds: &KeyBounds) -> (Vec<u8>, Vec<u8>) {
     let with_prefix = |key: &Vec<u8>| [&[DATA], key.as_slice()].concat();
     (with_prefix(&bounds.lower), bounds.upper.as_ref().map_or(AFTER_DATA.to_vec(), with_prefix))
 }
 
-/// The user's key for an engine's key within [`data_bounds`].
+/// Returns the user's key for an engine's key within [`data_bounds`].
 pub(crate) fn user_key(key: &[u8]) -> Result<&[u8], StorageError> {
     match key.split_first() {
         Some((&DATA, user)) if !user.is_empty() => Ok(user),
@@ -124,12 +124,12 @@ pub(crate) fn user_key(key: &[u8]) -> Result<&[u8], StorageError> {
     }
 }
 
-/// Keys of one prefix sort by their numbers.
+/// Appends a number to a prefix, so that the keys of one prefix sort by their numbers.
 pub(crate) fn numbered_key(prefix: &[u8], number: u64) -> Vec<u8> {
     [prefix, &number.to_be_bytes()].concat()
 }
 
-/// The number of a [`numbered_key`] without its prefix.
+/// Decodes the number of a [`numbered_key`] whose prefix has been removed.
 pub(crate) fn decode_number(what: &str, stored: &[u8]) -> Result<u64, StorageError> {
     match stored.try_into() {
         Ok(bytes) => Ok(u64::from_be_bytes(bytes)),
@@ -167,7 +167,7 @@ pub(crate) fn value_key(position: Position) -> [u8; VALUE_KEY_BYTES] {
     key
 }
 
-/// Replaces the content of `out`.
+/// Encodes a record into `out`, whose content it replaces.
 pub(crate) fn encode_record(Record { header, value }: &Record, out: &mut Vec<u8>) {
     out.clear();
     let revision = header.position.revision;
@@ -216,7 +216,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     out
 }
 
-/// Replaces the content of `out`.
+/// Encodes a value into `out`, whose content it replaces.
 pub(crate) fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
     out.clear();
     out.push(FORMAT);
@@ -231,7 +231,7 @@ pub(crate) fn decode<T: DeserializeOwned>(what: &str, stored: &[u8]) -> Result<T
     decode_first(what, stored).map(|(value, _)| value)
 }
 
-/// Also returns what follows the value.
+/// Decodes the first value, and also returns the bytes that follow it.
 pub(crate) fn decode_first<'s, T: DeserializeOwned>(
     what: &str,
     stored: &'s [u8],

@@ -1,4 +1,4 @@
-//! A map in memory as the engine, for `-inmem` and tests. It stores no value apart.
+//! A map in memory as the engine, for `-inmem` and tests. It stores no blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -21,11 +21,11 @@ use crate::types::AppliedState;
 
 /// The part of a snapshot that the previous release can read.
 type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
-/// Follows it unless it is empty. The headers are those of the keys. The timeline, the users, the state of following and
-/// the settings come last, and release 0.3.0 ignores them.
+/// The part that follows a [`Dump`], unless it is empty. The headers are those of the keys. The timeline, the users, the state of following
+/// and the settings come last, and release 0.3.0 ignores them.
 type DumpExtension = (Tokens, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
 
-/// Writes wait for a scan of sizes for this many records.
+/// A scan of sizes holds the lock for this many records, while writes wait.
 const SIZES_PER_LOCK: usize = 1_024;
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ pub(crate) struct MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// The encoded state, as the content of a snapshot.
+    /// Encodes the state as the content of a snapshot.
     pub(crate) fn dump(&self) -> (AppliedState, Bytes) {
         let State { data, events, leases, staged, metadata, .. } = &*self.state.read();
         let plain = data.iter().map(|(key, Record { header, value })| match value {
@@ -106,7 +106,7 @@ impl MemoryEngine {
         Ok(Self { state: RwLock::new(state) })
     }
 
-    /// An engine with only the records, which shares their values.
+    /// Returns an engine with only the records and the leases. It shares the values with this one.
     pub(crate) fn copy(&self) -> (Self, AppliedState) {
         let state = self.state.read();
         let copy = State { data: state.data.clone(), leases: state.leases.clone(), ..State::default() };
@@ -132,7 +132,8 @@ impl MemoryEngine {
     ) -> Result<bool, ReadFailure> {
         let mut next = (!bounds.is_empty()).then(|| bounds.lower.clone());
         while let Some(lower) = next {
-            let (state, upper) = (self.state.read(), bounds.upper.as_deref().map_or(Unbounded, Excluded));
+            let state = self.state.read();
+            let upper = bounds.upper.as_deref().map_or(Unbounded, Excluded);
             let mut records = state.data.range::<[u8], _>((Included(&lower[..]), upper));
             for (key, record) in records.by_ref().take(SIZES_PER_LOCK) {
                 if !visit(key.as_bytes(), Size::of(key.as_bytes(), record.value_bytes()))? {
@@ -145,9 +146,10 @@ impl MemoryEngine {
     }
 
     fn next_record(&self, bounds: &KeyBounds, reverse: bool, last: Option<&Key>) -> Option<(Key, Record)> {
-        let (lower, upper) =
-            (Included(&bounds.lower[..]), bounds.upper.as_deref().map_or(Unbounded, Excluded));
-        let (last, state) = (last.map(|last| Excluded(last.as_bytes())), self.state.read());
+        let lower = Included(&bounds.lower[..]);
+        let upper = bounds.upper.as_deref().map_or(Unbounded, Excluded);
+        let last = last.map(|last| Excluded(last.as_bytes()));
+        let state = self.state.read();
         let next = match reverse {
             false => state.data.range::<[u8], _>((last.unwrap_or(lower), upper)).next(),
             true => state.data.range::<[u8], _>((lower, last.unwrap_or(upper))).next_back(),
@@ -156,16 +158,17 @@ impl MemoryEngine {
     }
 }
 
-/// A snapshot ends before the sections that its cluster version does not have.
+/// Decodes the next section, or returns the default. A snapshot ends before the sections that its cluster version does not have.
 fn take_section<T: DeserializeOwned + Default>(what: &str, rest: &mut &[u8]) -> Result<T, StorageError> {
-    let mut section = T::default();
-    if !rest.is_empty() {
-        (section, *rest) = key_layout::decode_first(what, rest)?;
+    if rest.is_empty() {
+        return Ok(T::default());
     }
+    let (section, after) = key_layout::decode_first(what, rest)?;
+    *rest = after;
     Ok(section)
 }
 
-/// Keys and values may be slices that keep a much larger buffer alive.
+/// Copies a key and its record, because they may be slices that keep a much larger buffer alive.
 fn detach(key: &Key, record: &Record) -> (Key, Record) {
     let key = key_layout::copy_key(key.as_bytes()).expect("it was a key before");
     (key, Record { header: record.header, value: record.value.copied() })
@@ -231,7 +234,9 @@ impl Engine for MemoryEngine {
         for (key, change) in &changes.data.0 {
             match &change.record {
                 Some(record) => state.data.extend([detach(key, record)]),
-                None => drop(state.data.remove(key)),
+                None => {
+                    state.data.remove(key);
+                }
             }
         }
         for event in changes.events.iter() {
@@ -276,7 +281,7 @@ impl Engine for MemoryEngine {
             CleanupStep::RemoveEvents { below, .. } => {
                 let kept = state.events.split_off(&Position::first_of(below));
                 let removed = std::mem::replace(&mut state.events, kept);
-                // Freeing them takes long.
+                // Freeing the events takes long, so the lock is released first.
                 drop(state);
                 drop(removed);
             }
@@ -289,9 +294,14 @@ impl Engine for MemoryEngine {
     }
 
     fn load_leases(&self) -> Result<Leases, StorageError> {
-        let (state, mut leases) = (self.state.read(), Leases::default());
-        state.leases.values().for_each(|lease| leases.insert(lease.clone()));
-        state.leased_keys.iter().for_each(|(id, key)| leases.count_key(*id, key.as_bytes()));
+        let state = self.state.read();
+        let mut leases = Leases::default();
+        for lease in state.leases.values() {
+            leases.insert(lease.clone());
+        }
+        for (id, key) in &state.leased_keys {
+            leases.count_key(*id, key.as_bytes());
+        }
         Ok(leases)
     }
 

@@ -4,8 +4,8 @@
 //! follower; neighbours in a sorted batch share most of them. A crash loses no more than it would lose with the
 //! memtable, since writes are durable in the Raft log.
 //!
-//! Invariant: a read looks at the active table, then at the one being written, then at RocksDB. A write moves the same
-//! way and leaves a place only once it is in the next, so no read misses it.
+//! Invariant: a read looks at the active table, then at the one being written, then at RocksDB. A write moves in the same order, and leaves
+//! each of them only once it is in the next, so no read misses it.
 
 use std::ops::RangeInclusive;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -32,19 +32,19 @@ use crate::state::record::{Event, Position, Record, Stub};
 use crate::state::size::Size;
 use crate::worker::Worker;
 
-/// The buffer is written from this part of its limit on, so that writes rarely find it full.
+/// The buffer is written once it reaches this fraction of its limit, so that writes rarely find it full.
 const WRITE_DIVISOR: usize = 4;
 /// A smaller buffer is written after this time, so that the health monitor soon notices if RocksDB takes no writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// What is surveyed each second, besides what writes pay for. Writes to RocksDB wait meanwhile.
+/// Statistics are collected for this many bytes each second, besides what writes pay for. Writes to RocksDB wait meanwhile.
 pub(crate) const SURVEY_BYTES_MAX: u64 = 16 << 20;
-/// Records that a scan passes on a thread that must not wait, tombstones included.
+/// A scan on a thread that must not wait may pass this many records, including tombstones.
 const QUICK_RECORDS_MAX: usize = 96;
 
 #[derive(Default)]
 struct Buffer {
     active: PendingWrites,
-    /// Being written to RocksDB.
+    /// The table that is being written to RocksDB.
     writing: Option<Arc<PendingWrites>>,
     /// An emptied table for reuse: a new one would have to grow and rehash.
     spare: ChangedKeys,
@@ -56,7 +56,7 @@ impl Buffer {
         self.tables().rev().find_map(|table| table.data.get(key))
     }
 
-    /// Oldest first.
+    /// Returns the tables, oldest first.
     fn tables(&self) -> impl DoubleEndedIterator<Item = &PendingWrites> {
         self.writing.as_deref().into_iter().chain([&self.active])
     }
@@ -67,20 +67,20 @@ struct Shared {
     buffer: RwLock<Buffer>,
     /// At this size of the active table, new writes wait until RocksDB has caught up.
     bytes_max: usize,
-    /// Takes what the table being written leaves of `bytes_max`.
+    /// The recently written blobs. They take the part of `bytes_max` that the table being written leaves.
     recent: RecentValues,
-    /// Of what RocksDB has, for holders of `write_lock`. Others may see those of a write in progress.
+    /// The summaries of what RocksDB has. Without `write_lock`, a reader may see those of a write in progress.
     summaries: RwLock<Summaries>,
-    /// Held while writing to RocksDB. Locked before `buffer`.
+    /// This lock is held while writing to RocksDB. It is taken before `buffer`.
     write_lock: Mutex<()>,
-    /// Why writing to RocksDB failed. All later writes fail with it.
+    /// The error with which writing to RocksDB has failed. All later writes fail with it.
     failure: OnceLock<StorageError>,
 }
 
 pub(crate) struct WriteBehindEngine {
-    // Declared before `writer`, whose thread thus has the last reference and closes the database.
+    // This field is declared before `writer`, whose thread thus has the last reference and closes the database.
     shared: Arc<Shared>,
-    /// Writes the buffer at each request, and when none has come for a while.
+    /// This thread writes the buffer at each request, and when none has come for a while.
     writer: Worker<()>,
 }
 
@@ -112,7 +112,7 @@ impl WriteBehindEngine {
         }
     }
 
-    /// Returns `false` if the buffer is full.
+    /// Adds changes to the buffer. Returns `false` if it is full.
     fn try_buffer(&self, before: &Metadata, changes: &Changes<'_>) -> bool {
         let should_be_written = {
             let mut buffer = self.shared.buffer.write();
@@ -135,12 +135,12 @@ impl WriteBehindEngine {
         Ok(&self.shared.rocks)
     }
 
-    /// RocksDB as it is, without the buffered writes.
+    /// Returns RocksDB as it is, without the buffered writes.
     pub(crate) fn rocks(&self) -> &RocksEngine {
         &self.shared.rocks
     }
 
-    /// The current state, and what `read` finds in its summaries. Writes to RocksDB wait for `read`.
+    /// Returns a view of the current state, and what `read` finds in its summaries. Writes to RocksDB wait for `read`.
     pub(crate) fn summed_view<T>(
         &self,
         read: impl FnOnce(&Summaries) -> T,
@@ -155,7 +155,7 @@ impl WriteBehindEngine {
         self.shared.summaries.read().estimate_keys(bounds)
     }
 
-    /// Whether RocksDB is known to have all changes of a range up to a revision.
+    /// Returns whether RocksDB is known to have all changes of a range up to a revision.
     fn has_written(&self, bounds: &KeyBounds, revision: Revision) -> bool {
         self.shared.buffer.read().tables().all(|table| table.is_after(revision) || table.is_outside(bounds))
     }
@@ -191,18 +191,18 @@ impl WriteBehindEngine {
         for_each_stretch(&self.shared.summaries, bounds, reverse, since, scan)
     }
 
-    /// Surveys about `bytes_max` of the ranges that are due. Writes to RocksDB wait meanwhile.
+    /// Collects the statistics of about `bytes_max` of the ranges that are due. Writes to RocksDB wait meanwhile.
     pub(crate) fn survey(&self, bytes_max: u64) -> Result<(), StorageError> {
         self.shared.survey(bytes_max)
     }
 
-    /// Frees the disk space of removed data. Its history is all before revision `below`.
+    /// Frees the disk space of removed data. All removed history is before revision `below`.
     pub(crate) fn reclaim(&self, below: Revision) -> Result<(), StorageError> {
         let (live, _) = self.shared.summaries.read().measure(&KeyBounds::default());
         self.shared.rocks.reclaim(below, live.bytes)
     }
 
-    /// For how long the oldest write has been waiting for RocksDB. Reads only memory.
+    /// Returns how long the oldest write has been waiting for RocksDB. This reads only memory.
     pub(crate) fn oldest_write_age(&self) -> Duration {
         let buffer = self.shared.buffer.read();
         let writing = buffer.writing.as_ref().and_then(|pending| pending.since);
@@ -345,6 +345,7 @@ impl Engine for WriteBehindEngine {
         revisions: RangeInclusive<Revision>,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
+        // A scan reads only RocksDB, so the buffered changes of its range must be there first.
         if !self.has_written(bounds, *revisions.end()) {
             self.write_buffered()?;
         }
@@ -363,6 +364,7 @@ impl Engine for WriteBehindEngine {
     }
 
     fn scan_events(&self, from: Position, may_wait: bool, visit: VisitEvent<'_>) -> Result<(), ReadFailure> {
+        // The buffer is read first. RocksDB then supplies only the earlier events, so none is missed or visited twice.
         let buffer = self.shared.buffer.read();
         let first_buffered =
             buffer.tables().find_map(|table| table.events.first()).map(|batch| batch[0].position());
@@ -381,9 +383,10 @@ impl Engine for WriteBehindEngine {
         }
         for event in batches.iter().flat_map(|batch| batch.iter()).skip_while(|event| event.position() < from)
         {
-            if !(goes_on && visit(event)?) {
+            if !goes_on {
                 break;
             }
+            goes_on = visit(event)?;
         }
         Ok(())
     }
@@ -395,7 +398,7 @@ impl Engine for WriteBehindEngine {
         }
         if may_wait {
             if changes.bulk.is_some() {
-                // The flush of the bulk write then has little to do, while scans wait for it.
+                // Scans wait for the flush of a bulk write. This earlier flush leaves it little to do.
                 self.flush()?;
             }
             self.shared.write_buffered(Some((before, changes)))?;

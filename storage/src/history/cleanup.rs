@@ -13,7 +13,7 @@ use crate::engine::interface::CleanupStep;
 use crate::error::ReadFailure;
 use crate::state::record::{Content, Event, Position, Previous, Record};
 
-/// Size of one write to the engine, which other writes wait for.
+/// The size of one write to the engine, which other writes wait for.
 const STEP_BYTES_MAX: usize = 1 << 20;
 const STEP_TOMBSTONES_MAX: usize = 256;
 const STEP_VALUES_MAX: usize = 4_096;
@@ -21,14 +21,14 @@ const STEP_VALUES_MAX: usize = 4_096;
 /// any single value within etcd's default limit.
 const REPLACED_BYTES_MAX: u64 = 2 << 20;
 
-/// What a cleanup does with the values that the compaction revision has replaced, as far as they are stored apart.
+/// What a cleanup does with the blobs that the compaction revision has replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReplacedValues {
     Keep,
     Remove,
 }
 
-/// `bytes` is the size of the events before `below`.
+/// Removes the history before revision `below`. `bytes` is the size of those events.
 pub(crate) fn remove(
     reader: &Reader,
     below: Revision,
@@ -37,6 +37,7 @@ pub(crate) fn remove(
 ) -> Result<(), ReadFailure> {
     assert!(below <= reader.span.oldest, "history would be removed before it is compacted");
     copy_targets(reader, below)?;
+    // From here on, reads of earlier revisions fail. This must precede the first removal.
     reader.shared.intact_from.fetch_max(below, Ordering::SeqCst);
     remove_leftovers(reader, below)?;
     if replaced == ReplacedValues::Remove {
@@ -46,7 +47,7 @@ pub(crate) fn remove(
     Ok(reader.engine()?.clean(CleanupStep::RemoveEvents { below, bytes })?)
 }
 
-/// What removing the events from a revision on would free. Counting ends above `bytes_max`.
+/// Returns how much removing the events from a revision on would free. It stops counting above `bytes_max`.
 pub(crate) fn freed_bytes(reader: &Reader, from: Revision, bytes_max: u64) -> Result<u64, ReadFailure> {
     let mut bytes = 0;
     let mut lookup = reader.lookup()?;
@@ -61,7 +62,7 @@ pub(crate) fn freed_bytes(reader: &Reader, from: Revision, bytes_max: u64) -> Re
     Ok(bytes)
 }
 
-/// Whether a revision has replaced too much to keep it after a compaction at that revision.
+/// Returns whether a revision has replaced too much to keep it after a compaction at that revision.
 pub(crate) fn has_replaced_much(reader: &Reader, revision: Revision) -> Result<bool, ReadFailure> {
     let mut bytes = 0;
     scan_replacing(reader, revision, |_, (_, value_bytes)| {
@@ -88,16 +89,18 @@ fn scan_replacing(
     })
 }
 
-/// The position and size of a value that is stored apart, and removed with this event.
+/// Returns the position and the size of the blob that an event has replaced. That blob is removed with the event.
 fn replaced_value(event: &Event) -> Option<(Position, u32)> {
     let Previous::Copy(replaced) = &event.previous else { return None };
     let Record { header, value: Content::Blob { bytes } } = **replaced else { return None };
     Some((header.position, bytes))
 }
 
-/// Replaces the pointers to events that are about to go. Events after the compaction have no such pointers.
+/// Replaces the pointers to events that are about to be removed with copies. Events after the compaction have no such pointers.
 fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
-    let (mut rewritten, mut bytes, mut lookup) = (Vec::new(), 0, reader.lookup()?);
+    let mut rewritten = Vec::new();
+    let mut bytes = 0;
+    let mut lookup = reader.lookup()?;
     reader.engine()?.scan_events(Position::first_of(below), true, &mut |event| {
         if matches!(event.previous, Previous::At(target) if target.revision < below) {
             let previous =
@@ -119,7 +122,9 @@ fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
 /// revisions must fail by now.
 fn remove_replaced(reader: &Reader, revision: Revision) -> Result<(), ReadFailure> {
     assert!(revision <= reader.shared.intact_from.load(Ordering::SeqCst), "earlier reads would miss keys");
-    let (mut events, mut values, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut values = Vec::new();
+    let mut bytes = 0;
     scan_replacing(reader, revision, |event, value| {
         events.push(Event { previous: Previous::None, ..event.clone() });
         values.push(value);
@@ -137,7 +142,8 @@ fn remove_replaced(reader: &Reader, revision: Revision) -> Result<(), ReadFailur
 
 /// Removes the tombstones of the events before `below`, and the values that those events replaced.
 fn remove_leftovers(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
-    let (mut deleted, mut values) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut values = Vec::new();
     reader.engine()?.scan_events(Position::first_of(0), true, &mut |event| {
         if event.position().revision >= below {
             return Ok(false);

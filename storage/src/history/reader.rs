@@ -1,6 +1,6 @@
 //! Reads and scans the records that keys had at an earlier position.
 //!
-//! Invariant: a read that overlaps the removal of the history it needs fails; it never returns a part.
+//! Invariant: a read that overlaps the removal of the history it needs fails. It never returns a partial result.
 
 use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
@@ -21,13 +21,13 @@ use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::state::record::{Content, Event, Header, Position, Previous, Record};
 
-/// Changes of one key that are followed back on a thread that must not wait.
+/// A thread that must not wait may follow this many changes of one key back.
 const QUICK_STEPS_MAX: u64 = 16;
 /// Scanning this many events costs about as much as looking up one.
 const EVENTS_PER_STEP: u64 = 32;
 const COUNTS_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
-/// Shared by all readers of one engine.
+/// The state that all readers of one engine share.
 pub(crate) struct ReaderState {
     /// The cleanup has touched nothing from this revision on, apart from the values that this revision has replaced. It trails the
     /// compaction revision, so that reads in progress finish.
@@ -39,7 +39,7 @@ pub(crate) struct ReaderState {
 }
 
 impl ReaderState {
-    /// Call it before the engine gets a copy at `revision`. No events lead back from there, so reads of earlier revisions fail at once.
+    /// Must be called before the engine gets a copy at `revision`. No events lead back from there, so reads of earlier revisions fail.
     pub(crate) fn begin_copy(&self, revision: Revision) {
         self.copied_at.store(revision, Ordering::SeqCst);
         self.intact_from.fetch_max(revision, Ordering::SeqCst);
@@ -53,7 +53,7 @@ pub(crate) struct Reader {
     pub(crate) span: HistorySpan,
     pub(crate) shared: Arc<ReaderState>,
     pub(crate) may_wait: bool,
-    /// Can end scans. `None` while entries are applied: their result must be the same on every node.
+    /// The progress by which a caller can end a scan. It is `None` while entries are applied, whose result must be the same everywhere.
     pub(crate) progress: Option<Arc<ScanProgress>>,
 }
 
@@ -62,7 +62,7 @@ impl Reader {
         Ok(self.engine.get()?)
     }
 
-    /// Call it after reading the state at `revision`, or its events.
+    /// Checks that the cleanup has not reached `revision`. Call it after reading the state at that revision, or its events.
     pub(crate) fn check_intact(&self, revision: Revision) -> Result<(), ReadFailure> {
         match revision < self.shared.intact_from.load(Ordering::SeqCst) {
             true => Err(self.compacted()),
@@ -89,7 +89,7 @@ impl Reader {
         self.may_wait.then_some(()).ok_or(ReadFailure::NeedsDisk)
     }
 
-    /// Call it for each step of a read whose length has no limit.
+    /// Counts one step of a read whose length has no limit, and fails if the caller has stopped the read.
     pub(crate) fn advance(&self) -> Result<(), ReadFailure> {
         self.progress.as_ref().map_or(Ok(()), |progress| progress.advance())
     }
@@ -176,11 +176,11 @@ impl Reader {
         self.engine()?.value(position, self.may_wait)?.ok_or_else(|| self.compacted())
     }
 
-    /// With its value. `None` for a tombstone.
+    /// Returns a record with its value, or `None` for a tombstone.
     pub(crate) fn load(&self, Record { header, value }: Record) -> Result<Option<Versioned>, ReadFailure> {
         let value = match value {
             Content::Inline(value) => value,
-            apart => self.value(header, apart.borrowed())?,
+            blob => self.value(header, blob.borrowed())?,
         };
         Ok(header.exists().then(|| header.with_value(value)))
     }
@@ -227,12 +227,12 @@ impl EventLookup<'_> {
         }
     }
 
-    /// The key as it was before an event.
+    /// Returns the key as it was before an event.
     pub(crate) fn load_previous(&mut self, event: &Event) -> Result<Option<Versioned>, ReadFailure> {
         self.previous(event)?.map_or(Ok(None), |record| self.reader.load(record))
     }
 
-    /// The record that a key had at a revision, given the position of one of its later changes.
+    /// Returns the record that a key had at a revision, given the position of one of its later changes.
     pub(crate) fn record_at(
         &mut self,
         change: Position,
@@ -241,7 +241,7 @@ impl EventLookup<'_> {
         self.record_before(change, Position::first_of(revision + 1))
     }
 
-    /// The record that a key had before `end`, given the position of one of its changes from `end` on.
+    /// Returns the record that a key had before `end`, given the position of one of its changes from `end` on.
     ///
     /// Follows the key's changes back. A key that changes all the time has millions, but then its first one after `end` is near.
     /// So a scan from `end` takes turns with the walk, and whichever is shorter decides the cost.
@@ -262,9 +262,11 @@ impl EventLookup<'_> {
             self.reader.check_may_wait()?;
             let mut left = steps * EVENTS_PER_STEP;
             self.reader.engine()?.scan_events(unscanned, true, &mut |next| {
-                (unscanned, left) = (next.position(), left - 1);
+                unscanned = next.position();
+                left -= 1;
                 if next.key == event.key {
-                    (event, left) = (next.clone(), 0);
+                    event = next.clone();
+                    left = 0;
                 }
                 Ok(left > 0)
             })?;
@@ -272,7 +274,7 @@ impl EventLookup<'_> {
         }
     }
 
-    /// The record that an event replaced.
+    /// Returns the record that an event has replaced.
     pub(crate) fn previous(&mut self, event: &Event) -> Result<Option<Record>, ReadFailure> {
         match &event.previous {
             Previous::None => Ok(None),
@@ -322,12 +324,12 @@ pub struct ScanProgress {
 }
 
 impl ScanProgress {
-    /// The records and events that the read has passed.
+    /// Returns the number of records and events that the read has passed.
     pub fn steps(&self) -> u64 {
         self.steps.load(Ordering::Relaxed)
     }
 
-    /// The read fails with [`ReadFailure::TimedOut`] at its next step.
+    /// Makes the read fail with [`ReadFailure::TimedOut`] at its next step.
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
@@ -351,7 +353,7 @@ pub struct StoredKey<'a> {
 }
 
 impl<'a> StoredKey<'a> {
-    /// Without the value.
+    /// Returns the key without its value.
     pub fn item(&self) -> ListItem<'a> {
         ListItem { value: None, ..self.header.list_item(self.key, &[]) }
     }
@@ -364,7 +366,7 @@ impl<'a> StoredKey<'a> {
         self.reader.value(self.header, self.content)
     }
 
-    /// With the value.
+    /// Returns the key's revisions and lease together with its value.
     pub fn versioned(&self) -> Result<Versioned, ReadFailure> {
         self.value().map(|value| self.header.with_value(value))
     }

@@ -16,14 +16,16 @@ pub(crate) fn read(
     items_max: usize,
 ) -> Result<(Vec<KeyEvent>, bool), ReadFailure> {
     reader.check_may_wait()?;
-    let (oldest, mut lookup) = (reader.span.oldest, reader.lookup()?);
+    let oldest = reader.span.oldest;
+    let mut lookup = reader.lookup()?;
     let mut next = match reader.engine()?.record(key.as_bytes(), true)? {
         Some(latest) if latest.header.position.revision > until => {
             lookup.record_at(latest.header.position, until)?
         }
         latest => latest,
     };
-    let (mut versions, mut bytes) = (Vec::new(), 0);
+    let mut versions = Vec::new();
+    let mut bytes = 0;
     while let Some(record) = next.take() {
         reader.advance()?;
         let position = record.header.position;
@@ -38,7 +40,8 @@ pub(crate) fn read(
         let mut time_ms = 0;
         if revision > oldest {
             let event = lookup.event(position)?;
-            (time_ms, next) = (event.time_ms, lookup.previous(&event)?);
+            time_ms = event.time_ms;
+            next = lookup.previous(&event)?;
         } else if revision == oldest {
             // Where the history begins anew, as after a restore, this revision has no events.
             time_ms = reader.engine()?.event(position, true)?.map_or(0, |event| event.time_ms);

@@ -38,7 +38,7 @@ const NAME_BYTES_MAX: usize = 128;
 pub(crate) struct SnapshotDir {
     dir: PathBuf,
     pub(crate) options: Arc<Options>,
-    /// Number of the next temporary directory.
+    /// The number of the next temporary directory.
     next: AtomicU64,
     current: Mutex<Option<Snapshot>>,
     partial: PartialSlot,
@@ -85,13 +85,14 @@ impl SnapshotDir {
             checksums.set(&path, &meta);
             Snapshot::new(meta, Source::Directory(OwnedDir::new(path, true)))
         });
-        let (next, current) = (AtomicU64::new(next), Mutex::new(current));
+        let next = AtomicU64::new(next);
+        let current = Mutex::new(current);
         Ok(Self { dir, options, next, current, partial, checksums })
     }
 
     /// Checks that this release can read all descriptions, without changing a file.
     pub(crate) fn check_formats(dir: &Path) -> Result<(), StorageError> {
-        // The first start may have ended before it was created.
+        // The first start may have ended before it created the directory.
         let names = if dir.is_dir() { durable_fs::names(dir)? } else { Vec::new() };
         for path in names.iter().map(|name| dir.join(name)) {
             description::read(&path, &description::META)?;
@@ -100,7 +101,7 @@ impl SnapshotDir {
         Ok(())
     }
 
-    /// The newest snapshot in a directory that is not open. Its files are not checked.
+    /// Returns the newest snapshot in a directory that is not open. Its files are not checked.
     pub(crate) fn find_newest(dir: &Path) -> Result<Option<Snapshot>, StorageError> {
         let mut found = Vec::new();
         let names = if dir.is_dir() { durable_fs::names(dir)? } else { Vec::new() };
@@ -192,7 +193,9 @@ impl SnapshotDir {
         // A leader only sends snapshots that are newer than the current one.
         let applied = snapshot.meta().applied.log_id;
         let outdated = self.partial.lock().take_if(|partial| partial.meta.applied.log_id <= applied);
-        outdated.into_iter().for_each(PartialSnapshot::discard);
+        if let Some(outdated) = outdated {
+            outdated.discard();
+        }
         self.replace_current(snapshot.clone());
         Ok(())
     }
@@ -213,13 +216,13 @@ impl SnapshotDir {
         }
     }
 
-    /// Of the file system.
+    /// Measures the free space of the file system.
     pub(crate) fn free_bytes(&self) -> Result<u64, StorageError> {
         let space = measure_volume(&self.dir).map_err(StorageError::io("cannot measure the free space"))?;
         Ok(space.free_bytes)
     }
 
-    /// The same snapshot may have been received before.
+    /// Returns an unused path for a snapshot. Its id may be taken, because the same snapshot may have been received before.
     fn final_name(&self, id: &str) -> PathBuf {
         let mut path = self.dir.join(id);
         while path.exists() {
@@ -228,7 +231,7 @@ impl SnapshotDir {
         path
     }
 
-    /// Creates the directory of the snapshots again if it was deleted.
+    /// Returns a new temporary path. It creates the directory of the snapshots again if that was deleted.
     fn temporary(&self, prefix: &str) -> Result<PathBuf, StorageError> {
         durable_fs::create_dir(&self.dir)?;
         Ok(self.dir.join(format!("{prefix}{}", self.next.fetch_add(1, Ordering::Relaxed))))
@@ -244,7 +247,7 @@ pub fn remove_incoming_snapshots(dir: &Path) {
     }
 }
 
-/// An id that is unique in the cluster.
+/// Returns a snapshot id that is unique in the cluster.
 pub(crate) fn new_id(applied: &AppliedState) -> String {
     let LogId { term, index } = applied.log_id.unwrap_or_default();
     // The time distinguishes snapshots of different nodes; no decision depends on it.

@@ -1,4 +1,4 @@
-//! The leases, which are in memory. Of their keys only the numbers are: the engine has the names.
+//! Keeps the leases in memory. It only counts their keys, whose names are in the engine.
 //!
 //! Invariant: a key is attached to a lease exactly if its record names that lease.
 
@@ -12,28 +12,28 @@ use vaultdb_kv::{failpoint, Key, Lease, LeaseId, LeaseStamp, LeaseState, Refusal
 
 /// What a key counts against [`LEASED_KEY_BYTES_MAX`] besides its name.
 const KEY_OVERHEAD_BYTES: usize = 96;
-/// The end of a lease writes each name this often: to detach it, in its event, in its tombstone, and to remove that. As many times the
-/// overhead covers the headers, and the event's copy of a value that is not stored apart.
+/// The end of a lease writes each name this often: to detach it, in its event, in its tombstone, and to remove the tombstone. The overhead
+/// counts as often, which covers the headers and the event's copy of an inline value.
 const WRITES_PER_ENDED_KEY: u64 = 4;
 /// Only a compaction frees that space, and it may write all of it again first.
 const COPIES_DURING_COMPACTION: u64 = 2;
 /// Keepalives wait for the lock of the leases while this many are removed, or their keys counted.
 const CHANGES_PER_LOCK: usize = 1_000;
 
-/// Entries that change leases wait for it, so read a few thousand items at most.
+/// A read lock on the leases. Entries that change leases wait for it, so read a few thousand items at most.
 pub type LeasesGuard<'s> = parking_lot::RwLockReadGuard<'s, Leases>;
 pub(crate) type Attachment = (LeaseId, Key);
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leases {
-    /// Boxed, since up to half of the slots of a tree are empty.
+    /// The leases are boxed, since up to half of the slots of a tree are empty.
     by_id: BTreeMap<LeaseId, Box<Lease>>,
     stamps: BTreeSet<LeaseStamp>,
-    /// Of the leases that have keys.
+    /// The number of keys of each lease that has any.
     key_counts: BTreeMap<LeaseId, usize>,
     key_bytes: usize,
-    /// The last deleted key of leases that end in parts. Without it, each part would step over the remains of all earlier ones.
-    /// No result depends on it, so it is not stored.
+    /// The last deleted key of each lease that ends in several batches. Without it, each batch would step over the remains of all earlier
+    /// ones. No result depends on it, so it is not stored.
     deleted_until: BTreeMap<LeaseId, Key>,
 }
 
@@ -41,9 +41,9 @@ pub struct Leases {
 pub(crate) struct LeaseChanges {
     /// The last state of each changed lease.
     pub(crate) leases: BTreeMap<LeaseId, Option<Lease>>,
-    /// Whether each changed attachment exists. Without those that were written to files.
+    /// Whether each changed attachment exists. Those that were written to files are left out.
     pub(crate) keys: BTreeMap<Attachment, bool>,
-    /// What is added to the fields of these names in [`Leases`].
+    /// This and the next two fields are added to the fields of the same names in [`Leases`].
     pub(crate) key_counts: BTreeMap<LeaseId, isize>,
     key_bytes: isize,
     deleted_until: BTreeMap<LeaseId, Key>,
@@ -54,12 +54,12 @@ impl LeaseChanges {
         self.leases.is_empty() && self.key_counts.is_empty()
     }
 
-    /// The number of writes to the engine.
+    /// Returns the number of writes to the engine.
     pub(crate) fn len(&self) -> usize {
         self.leases.len() + self.keys.len()
     }
 
-    /// Takes only what the engine stores.
+    /// Adds later changes, as far as the engine stores them.
     pub(crate) fn extend(&mut self, later: &Self) {
         self.leases.extend(later.leases.iter().map(|(id, lease)| (*id, lease.clone())));
         self.keys.extend(later.keys.iter().map(|(key, exists)| (key.clone(), *exists)));
@@ -73,7 +73,7 @@ impl LeaseChanges {
         }
     }
 
-    /// The changed keys of a range, and whether each is attached.
+    /// Returns the changed keys of a range, and whether each is attached.
     pub(crate) fn within(&self, range: LeaseKeyRange<'_>) -> Vec<(Key, bool)> {
         let of_lease = self.keys.range(range.onwards()).take_while(|((id, _), _)| *id == range.id);
         of_lease.map(|((_, key), exists)| (key.clone(), *exists)).collect()
@@ -85,18 +85,18 @@ impl LeaseChanges {
 pub(crate) struct LeaseKeyRange<'k> {
     pub(crate) id: LeaseId,
     pub(crate) after: Option<&'k Key>,
-    /// At least 1.
+    /// The limit is at least 1.
     pub(crate) keys_max: usize,
 }
 
 impl LeaseKeyRange<'_> {
-    /// Includes the keys of later leases.
+    /// Returns the attachments from the start of the range on, including those of later leases.
     pub(crate) fn onwards(self) -> impl RangeBounds<Attachment> {
         let lowest = || Included((self.id, Key::new(&b"\0"[..]).expect("the lowest key")));
         (self.after.map_or_else(lowest, |key| Excluded((self.id, key.clone()))), Unbounded)
     }
 
-    /// The keys that `read` finds, with later changes on top, oldest first.
+    /// Returns the keys that `read` finds, with the later changes applied. `changed` has the oldest change first.
     pub(crate) fn overlay<E>(
         self,
         changed: Vec<(Key, bool)>,
@@ -110,7 +110,7 @@ impl LeaseKeyRange<'_> {
     }
 }
 
-/// What a key counts against [`LEASED_KEY_BYTES_MAX`] while it has a lease.
+/// Returns what a key counts against [`LEASED_KEY_BYTES_MAX`] while it has a lease.
 pub(crate) fn key_bytes(key: &[u8]) -> usize {
     key.len() + KEY_OVERHEAD_BYTES
 }
@@ -124,12 +124,12 @@ impl Leases {
         self.by_id.get(&id).map(Box::as_ref)
     }
 
-    /// In the order of their ids.
+    /// Returns the leases after an id, in the order of their ids.
     pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
         self.by_id.range((id.map_or(Unbounded, Excluded), Unbounded)).map(|(_, lease)| &**lease)
     }
 
-    /// In the order of their stamps.
+    /// Returns the leases after a stamp, in the order of their stamps.
     pub fn stamped_after(&self, stamp: Option<LeaseStamp>) -> impl Iterator<Item = &Lease> {
         self.stamps.range((stamp.map_or(Unbounded, Excluded), Unbounded)).map(|stamp| &*self.by_id[&stamp.id])
     }
@@ -138,12 +138,12 @@ impl Leases {
         self.key_counts.get(&id).copied().unwrap_or(0)
     }
 
-    /// What all leased keys count against [`LEASED_KEY_BYTES_MAX`].
+    /// Returns what all leased keys count against [`LEASED_KEY_BYTES_MAX`].
     pub fn key_bytes(&self) -> usize {
         self.key_bytes
     }
 
-    /// The most disk space that the end of all leases takes before it frees any.
+    /// Returns the most disk space that the end of all leases takes before it frees any.
     pub(crate) fn ending_bytes(&self) -> u64 {
         self.key_bytes as u64 * WRITES_PER_ENDED_KEY * COPIES_DURING_COMPACTION
     }
@@ -153,7 +153,7 @@ impl Leases {
         self.by_id.insert(lease.terms.id, lease.into());
     }
 
-    /// For each attached key while the leases are loaded.
+    /// Counts an attached key while the leases are loaded.
     pub(crate) fn count_key(&mut self, id: LeaseId, key: &[u8]) {
         self.add_to_count(id, 1);
         self.key_bytes += key_bytes(key);
@@ -291,7 +291,7 @@ impl<'s> LeaseDraft<'s> {
         self.replace(lease);
     }
 
-    /// No lease has keys.
+    /// Removes all leases. None of them may have keys.
     pub(crate) fn clear(&mut self) {
         self.changes.leases.values_mut().for_each(|lease| *lease = None);
         self.changes.leases.extend(self.before.by_id.keys().map(|id| (*id, None)));
@@ -302,20 +302,21 @@ impl<'s> LeaseDraft<'s> {
         self.changes.leases.insert(lease.terms.id, Some(lease));
     }
 
-    /// The lease exists and has no keys.
+    /// Removes a lease, which must exist and have no keys.
     pub(crate) fn remove(&mut self, id: LeaseId) {
+        debug_assert!(self.get(id).is_some(), "the count of the leases would be wrong");
         self.count -= 1;
         self.changes.leases.insert(id, None);
         self.changes.deleted_until.remove(&id);
     }
 
-    /// The keys of the lease up to `last` are deleted, and it takes no new ones.
+    /// Notes that the keys of a lease are deleted up to `last`. The lease takes no new keys from now on.
     pub(crate) fn end_partly(&mut self, lease: Lease, last: Key) {
         self.changes.deleted_until.insert(lease.terms.id, last);
         self.replace(Lease { state: LeaseState::Ending, ..lease });
     }
 
-    /// The first keys of a lease, in ascending order. `read` finds those before the batch.
+    /// Returns the first keys of a lease in ascending order. `read` finds the keys that it had before the batch.
     pub(crate) fn keys<E>(
         &self,
         id: LeaseId,
@@ -327,7 +328,7 @@ impl<'s> LeaseDraft<'s> {
         if range.keys_max == 0 {
             return Ok(Vec::new());
         }
-        // Otherwise the batch may have ended an earlier lease with this id.
+        // Only an ending lease skips its deleted keys. For another one, the mark may be that of an earlier lease with the same id.
         if !self.takes_keys(id) {
             range.after =
                 self.changes.deleted_until.get(&id).or_else(|| self.before.deleted_until.get(&id)).max(after);

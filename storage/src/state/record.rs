@@ -1,7 +1,7 @@
 //! The records of keys and of their history (ADR 18).
 //!
 //! Each key has a [`Record`] with its current state. Each change has an [`Event`] with the new record and a way to the previous one.
-//! A large value is stored once, apart from both, under the position of its change (ADR 26).
+//! A large value is a blob: it is stored once, outside both, under the position of its change (ADR 26).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -24,12 +24,13 @@ impl Position {
         Self { revision, index: 0 }
     }
 
-    /// For record `number` of the copies of a source, which has no event. Its index is above those of events.
+    /// Returns the position for record `number` of the copies of a source. It has no event, so its index is above those of events.
     pub(crate) fn copied(revision: Revision, number: u64) -> Self {
         Self { revision, index: DELETE_KEYS_MAX + (number % u64::from(COPY_KEYS_MAX)) as u32 }
     }
 
-    /// For value `number` of those that a node has moved out of records without events. Its index is above those of copies.
+    /// Returns the position for value `number` of those that a node has moved out of records without events. Its index is above those of
+    /// copies.
     pub(crate) fn converted(revision: Revision, number: u32) -> Option<Self> {
         Some(Self { revision, index: (DELETE_KEYS_MAX + COPY_KEYS_MAX).checked_add(number)? })
     }
@@ -38,7 +39,7 @@ impl Position {
         self.index >= DELETE_KEYS_MAX
     }
 
-    /// Of the first change that the state at `point` does not have.
+    /// Returns the position of the first change that the state at `point` does not have.
     pub(crate) fn after(point: ReadPoint) -> Self {
         Self { revision: point.revision + 1, index: point.changes }
     }
@@ -59,16 +60,16 @@ impl From<Position> for BlobId {
 /// A record without its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
-    /// Of the change that wrote it.
+    /// The position of the change that wrote the record.
     pub(crate) position: Position,
     pub(crate) created: Revision,
-    /// 0 in a tombstone, which marks a deleted key until its history is removed.
+    /// The version is 0 in a tombstone, which marks a deleted key until its history is removed.
     pub(crate) version: u64,
     pub(crate) lease: Option<LeaseId>,
 }
 
 impl Header {
-    /// The only kind of header in a cluster without a history.
+    /// Returns the only kind of header that a cluster without a history has.
     pub(crate) fn plain(revision: Revision) -> Self {
         Self { position: Position::first_of(revision), created: revision, version: 1, lease: None }
     }
@@ -88,7 +89,7 @@ impl Header {
     }
 }
 
-/// For a key that has no history.
+/// Builds the header of a key that has no history.
 impl From<&Versioned> for Header {
     fn from(&Versioned { revision, created, version, lease, .. }: &Versioned) -> Self {
         Self { position: Position::first_of(revision), created, version, lease }
@@ -106,7 +107,7 @@ pub(crate) enum Content<V = Value> {
 }
 
 impl<V: AsRef<[u8]>> Content<V> {
-    /// Of the value.
+    /// Returns the size of the value, wherever it is stored.
     pub(crate) fn len(&self) -> usize {
         match self {
             Content::Inline(value) => value.as_ref().len(),
@@ -144,7 +145,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// `None` for a tombstone.
+    /// Returns the size of the value, or `None` for a tombstone.
     pub(crate) fn value_bytes(&self) -> Option<usize> {
         self.header.exists().then(|| self.value.len())
     }
@@ -162,7 +163,7 @@ enum LeaseAndValue<V> {
     Blob(Option<LeaseId>, u32),
 }
 
-/// By reference, because the first clone of a value allocates.
+/// The value is serialized by reference, because its first clone would allocate.
 impl Serialize for Record {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Header { position, created, version, lease } = self.header;
@@ -211,9 +212,9 @@ impl From<&Record> for Stub {
 pub(crate) enum Previous<R = Box<Record>> {
     /// The key had no record, or the event is of the compaction revision and the cleanup has removed the value.
     None,
-    /// That of another event. Saves reading and writing the old value.
+    /// The record is that of the event at this position. The pointer saves reading and writing the old value.
     At(Position),
-    /// A copy, because its own event has been compacted or its value is apart. That value is removed with this event.
+    /// The record is copied, because its own event has been compacted or its value is a blob. Such a blob is removed with this event.
     Copy(R),
 }
 
@@ -224,9 +225,9 @@ pub(crate) struct Event {
     pub(crate) record: Record,
     pub(crate) previous: Previous,
     pub(crate) time_ms: u64,
-    /// [`HistoryState::written_bytes`] before this event. It never falls, so it can be searched by bisection.
+    /// The value of [`HistoryState::written_bytes`] before this event. It never falls, so it can be searched by bisection.
     pub(crate) offset_bytes: u64,
-    /// Only the first event of a revision has one.
+    /// Only the first event of a revision has an author.
     pub(crate) author: Option<AuthorName>,
     /// See [`KeyEvent::new_lease`](vaultdb_kv::KeyEvent::new_lease).
     pub(crate) new_lease: Option<Box<LeaseTerms>>,
@@ -282,7 +283,7 @@ impl From<EncodedEvent> for Event {
 }
 
 impl Event {
-    /// The position of an encoded event, and what follows it. Unlike decoding, this allocates nothing.
+    /// Returns the position of an encoded event, and the bytes that follow the event. Unlike decoding, this allocates nothing.
     pub(crate) fn skim(encoded: &[u8]) -> postcard::Result<(Position, &[u8])> {
         type Terms<'e> = (LeaseId, u64, Option<&'e [u8]>);
         type Borrowed<'e> =
@@ -296,12 +297,12 @@ impl Event {
         self.record.header.position
     }
 
-    /// With its own value, wherever that is.
+    /// Returns the size of the event with its own value, even if that is a blob.
     pub(crate) fn bytes(&self) -> usize {
         self.inline_bytes() - self.record.value.inline_len() + self.record.value.len()
     }
 
-    /// Without values that are apart.
+    /// Returns the size of the event without blobs.
     pub(crate) fn inline_bytes(&self) -> usize {
         let copied = if let Previous::Copy(old) = &self.previous { old.value.inline_len() } else { 0 };
         let author = self.author.as_ref().map_or(0, |author| author.as_str().len());
@@ -315,10 +316,10 @@ impl Event {
 pub(crate) struct HistoryState {
     /// See [`HistorySpan::oldest`](vaultdb_kv::HistorySpan::oldest).
     pub(crate) compacted: Revision,
-    /// The Unix time that the next revision gets; 0 before the first reading of a clock.
+    /// The Unix time that the next revision gets. It is 0 before the first reading of a clock.
     pub(crate) time_ms: u64,
     /// The size of all events so far.
     pub(crate) written_bytes: u64,
-    /// Only for statistics: if the history began in a large store, each node began with an estimate.
+    /// The number of keys. It serves only statistics: if the history began in a large store, each node began with an estimate.
     pub(crate) keys: u64,
 }

@@ -1,8 +1,8 @@
 //! A rolling hash over the effects of all applied entries, by which replicas find out that they differ.
 //!
-//! Part of the replicated state. Each entry adds its log id, its content and its outcome, so two nodes at the same
-//! index have the same hash however the entries were batched, unless one of them did something else. Data that is
-//! damaged later, on disk, is found by checksums, not by this hash.
+//! The hash is part of the replicated state. Each entry adds its log id, its content and its outcome, so two nodes at the same index have
+//! the same hash however the entries were batched, unless one of them did something else. Data that is damaged later, on disk, is found by
+//! checksums, not by this hash.
 //!
 //! Invariant: the hash depends on the meaning of an entry, not on its encoding. How it is computed belongs to the cluster
 //! version: a change takes effect when the cluster version rises.
@@ -31,17 +31,17 @@ pub struct Checkpoint {
 }
 
 impl StateHash {
-    /// `revision` and `elapsed_ms`, the clock of [`idempotency`](super::idempotency), are those after the entry.
+    /// Adds an entry. `revision` and `elapsed_ms`, the clock of [`idempotency`](super::idempotency), are those after the entry.
     pub(crate) fn add_entry(
         &mut self,
         log_id: LogId,
         op: &Op,
-        answer: &Applied,
+        response: &Applied,
         revision: u64,
         elapsed_ms: u64,
     ) {
         let (kind, count) = kind_and_count(op);
-        let (result, detail) = result_and_detail(&answer.result);
+        let (result, detail) = result_and_detail(&response.result);
         self.add_numbers([
             log_id.index,
             log_id.term,
@@ -50,7 +50,7 @@ impl StateHash {
             kind | count << 8,
             result,
             detail,
-            answer.revision,
+            response.revision,
         ]);
         match op {
             Op::Blank => {}
@@ -59,15 +59,15 @@ impl StateHash {
         }
     }
 
-    /// One of the entry that was added last, which had this result.
+    /// Adds an event of the entry that was added last. `result` is the result of that entry.
     pub(crate) fn add_event(&mut self, event: &Event, value: &[u8], result: &ApplyResult) {
-        // The entry has all of it, or those that staged it have.
+        // A standby's events are already in the hash, as the content of this entry or of those that staged them.
         if matches!(result, ApplyResult::Follow(_)) {
             return;
         }
         let Header { created, version, lease, .. } = event.record.header;
         self.add_numbers([created, version, lease.map_or(0, |id| id.get().cast_unsigned())]);
-        // The entry has these keys and values, unless they follow from the state.
+        // The key and the value are added only if they follow from the state. Otherwise the entry contains them.
         if matches!(result, ApplyResult::Txn(_) | ApplyResult::Revoked { .. } | ApplyResult::None) {
             self.add(event.key.as_bytes());
             self.add(value);
@@ -86,7 +86,7 @@ impl StateHash {
             Command::ConditionalWrite(conditional) => match &conditional.write {
                 Write::Set { pairs } => self.add_pairs(pairs),
                 Write::Delete { key } => self.add(key.as_bytes()),
-                // Its outcome and its events are all that it means.
+                // A transaction enters the hash only through its outcome and its events.
                 Write::Txn(_) => {}
                 Write::GrantLease(terms) | Write::GrantImplicitLease(terms) => self.add_terms(terms),
                 Write::SetLeased { pairs, lease } => {
@@ -110,7 +110,7 @@ impl StateHash {
                 self.add(&unix_ms.to_le_bytes());
                 self.add_command(command);
             }
-            // The outcome shows what the author has decided.
+            // The author is left out, because the outcome already shows whether it had the rights.
             Command::Authored { command, .. } => self.add_command(command),
             Command::NoteTime { unix_ms } => self.add(&unix_ms.to_le_bytes()),
             Command::Compact { revision } | Command::ExpireHistory { revision } => {
@@ -171,7 +171,7 @@ fn encoded(value: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(value).expect("all lengths are known")
 }
 
-/// The kind of an entry, and the number of items that follow its header.
+/// Returns the kind of an entry, and the number of items that follow its header.
 fn kind_and_count(op: &Op) -> (u64, u64) {
     let count = |pairs: &[(Key, Value)]| pairs.len() as u64;
     match op {

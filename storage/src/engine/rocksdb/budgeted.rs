@@ -35,7 +35,7 @@ pub(crate) struct BudgetedDb {
     is_abandoned: AtomicBool,
     /// This is 0 until the first entry is written.
     applied_index: AtomicU64,
-    /// What was written since [`Self::note_applied`] has last reported the space.
+    /// The bytes that were written since [`Self::note_applied`] last reported the space.
     unreported_bytes: AtomicU64,
     /// The error of a write that has given up waiting for space.
     given_up: OnceLock<StorageError>,
@@ -50,7 +50,7 @@ impl std::ops::Deref for BudgetedDb {
 }
 
 impl BudgetedDb {
-    /// The budget is unlimited at first.
+    /// Wraps an open database. Its budget is unlimited at first.
     pub(super) fn new(db: DB) -> Self {
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
@@ -84,12 +84,14 @@ impl BudgetedDb {
         mut write: impl FnMut() -> Result<(), E>,
     ) -> Result<(), StorageError> {
         let attempt = || self.check_in_use().and_then(|()| write().map_err(Into::into));
-        retry_while_full(&self.disk, attempt).inspect_err(|error| {
-            // Background work such as the cleanup only logs its errors, and would begin the next wait.
+        let written = retry_while_full(&self.disk, attempt);
+        if let Err(error) = &written {
+            // The error is kept, because background work such as the cleanup only logs it, and would begin the next wait.
             if is_disk_full(error) {
                 self.given_up.get_or_init(|| error.repeated());
             }
-        })
+        }
+        written
     }
 
     pub(crate) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
@@ -101,7 +103,7 @@ impl BudgetedDb {
         self.retry(|| self.write_after_stall(&encode))
     }
 
-    /// Notes that the log is written up to this index. Has the disk planned anew after each compaction's worth of writes.
+    /// Notes that the log is applied up to this index. After each compaction's worth of writes, it asks for a new plan of the disk.
     ///
     /// The regular report comes once a second, and a burst can fill a small disk sooner. The plan would then keep too little headroom,
     /// and would let a snapshot keep files for which there is no room.
@@ -174,7 +176,7 @@ impl BudgetedDb {
         Ok(self.db.property_int_value(name)?.unwrap_or(0))
     }
 
-    /// Fails if a flush or compaction has failed for any other reason than a full disk, or if a wait for space has expired. Never waits.
+    /// Fails if a flush or compaction has failed for another reason than a full disk, or if a wait for space has expired. It never waits.
     pub(super) fn check_background_work(&self) -> Result<(), StorageError> {
         if let Some(error) = self.given_up.get() {
             return Err(error.repeated());
@@ -189,7 +191,7 @@ impl BudgetedDb {
         }
     }
 
-    /// Returns the reason for which RocksDB refuses writes.
+    /// Writes an empty batch, which fails with the reason if RocksDB refuses writes. A stall does not count.
     pub(super) fn write_nothing(&self) -> Result<(), rocksdb::Error> {
         match self.try_write(WriteBatch::default()) {
             Err(error) if is_stall(&error) => Ok(()),
@@ -222,7 +224,7 @@ impl BudgetedDb {
         })
     }
 
-    /// An estimate of what the records of these keys take in files.
+    /// Estimates the space that the records of these keys take in files.
     pub(crate) fn record_bytes(&self, bounds: &KeyBounds) -> u64 {
         let (lower, upper) = key_layout::data_bounds(bounds);
         if lower >= upper {
@@ -232,7 +234,7 @@ impl BudgetedDb {
     }
 }
 
-/// A write that fails with such an error has changed nothing.
+/// Returns whether RocksDB has refused a write because of a stall. Such a write has changed nothing.
 fn is_stall(error: &rocksdb::Error) -> bool {
     error.kind() == ErrorKind::Incomplete
 }

@@ -18,7 +18,7 @@ const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 /// Freeing the space of values rewrites those between them. It waits until they are at most this many times as large.
 const REWRITE_FACTOR_MAX: u64 = 3;
 
-/// What was removed but may still take disk space. The size of removed values is in the database.
+/// The data that was removed but may still take disk space. The size of the removed blobs is stored in the database.
 pub(crate) struct Garbage {
     pub(super) has_staging: AtomicBool,
     event_bytes: AtomicU64,
@@ -34,7 +34,7 @@ impl Default for Garbage {
 }
 
 impl Garbage {
-    /// Nothing else may be written meanwhile.
+    /// Writes one step of a cleanup. Nothing else may be written meanwhile.
     pub(crate) fn clean(&self, db: &BudgetedDb, step: &CleanupStep) -> Result<(), StorageError> {
         db.write_batch(&encode(db, step)?)?;
         if let CleanupStep::RemoveEvents { bytes, .. } = step {
@@ -44,8 +44,9 @@ impl Garbage {
         Ok(())
     }
 
-    /// Frees the disk space of removed data, which an idle database would keep. Its history is all before revision `below`. What
-    /// fails is tried again by the next call. Writes go on meanwhile, but no cleanup. Returns `false` if a compaction has failed.
+    /// Frees the disk space of removed data, which an idle database would keep. All removed history is before revision `below`.
+    ///
+    /// Writes continue meanwhile, but no cleanup may run. Returns `false` if a compaction has failed, which the next call repeats.
     pub(crate) fn reclaim(
         &self,
         db: &BudgetedDb,
@@ -61,9 +62,8 @@ impl Garbage {
             is_complete &= is_done;
             Ok(is_done)
         };
-        if has_staging.swap(false, Ordering::Relaxed)
-            && !compact(key_layout::STAGED, Some(key_layout::AFTER_STAGED))?
-        {
+        let had_staging = has_staging.swap(false, Ordering::Relaxed);
+        if had_staging && !compact(key_layout::STAGED, Some(key_layout::AFTER_STAGED))? {
             has_staging.store(true, Ordering::Relaxed);
         }
         let [first, end] = [0, below].map(|revision| key_layout::event_key(Position::first_of(revision)));
@@ -116,7 +116,9 @@ fn encode(db: &DB, step: &CleanupStep) -> Result<WriteBatch, StorageError> {
 }
 
 fn remove_values(db: &DB, batch: &mut WriteBatch, values: &[(Position, u32)]) -> Result<(), StorageError> {
-    values.iter().for_each(|(position, _)| batch.delete(key_layout::value_key(*position)));
+    for (position, _) in values {
+        batch.delete(key_layout::value_key(*position));
+    }
     count_removed(db, batch, values.iter().map(|(_, bytes)| u64::from(*bytes)).sum())
 }
 

@@ -55,7 +55,7 @@ impl AutomaticCompactions {
         Self { are_off: Mutex::new(Some(are_off)) }
     }
 
-    /// Follows the free space. The next call repeats a change that has failed.
+    /// Turns automatic compactions on or off according to the free space. The next call repeats a change that has failed.
     pub(crate) fn adjust(&self, db: &BudgetedDb) {
         let mut are_off = self.are_off.lock();
         let are_on = *are_off == Some(false);

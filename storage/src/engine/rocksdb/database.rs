@@ -32,19 +32,20 @@ use crate::state::record::{Position, Record};
 use crate::state::size::Size;
 use crate::types::{AppliedState, LogId, Throttle, SCRUB_CHUNK_BYTES};
 
-/// Files that RocksDB never changes once they are written, so that a hard link is a copy.
+/// The suffix of the files that RocksDB never changes once they are written, so that a hard link is a copy.
 pub(crate) const IMMUTABLE_SUFFIX: &str = ".sst";
-/// A split scans what was added twice, on average. The rest lets the surveys catch up after many ranges became due at once.
+/// For each byte that a write adds, this many may be scanned for statistics. Splitting ranges takes two, on average. The rest lets the
+/// statistics catch up after many ranges became due at once.
 const SURVEY_FACTOR: u64 = 3;
 
 pub(crate) struct RocksEngine {
-    // Declared before `dir`, so that the database is closed before its directory is removed.
+    // This field is declared before `dir`, so that the database is closed before its directory is removed.
     pub(crate) db: BudgetedDb,
     dir: OwnedDir,
     options: Options,
     read_options: ReadOptions,
     memory_only: ReadOptions,
-    /// Writes since the database was opened, and those of them that are metadata: see `keys_estimate`.
+    /// The number of writes since the database was opened, and of those that are metadata. `keys_estimate` uses both.
     writes: AtomicU64,
     metadata_writes: AtomicU64,
     pub(crate) garbage: Garbage,
@@ -99,7 +100,7 @@ impl RocksEngine {
         versions: Versions,
     ) -> Result<Option<LogId>, StorageError> {
         let db = Self::open_read_only(options, dir)?;
-        // Before anything else is read, which may have a format that this release does not know.
+        // The version is checked before anything else is read, which may have a format that this release does not know.
         StorageError::check_cluster_version(metadata::load_version(&db)?, versions)?;
         Ok(metadata::load_applied(&db)?.log_id)
     }
@@ -211,7 +212,7 @@ impl RocksEngine {
         Ok(Summaries::new(stored.unwrap_or_default(), range_bytes_max))
     }
 
-    /// Surveys about `bytes_max` of the ranges that are due, and stores the result. Nothing else may be written meanwhile.
+    /// Collects the statistics of about `bytes_max` of the ranges that are due, and stores them. Nothing else may be written meanwhile.
     pub(crate) fn survey(&self, summaries: &RwLock<Summaries>, bytes_max: u64) -> Result<(), StorageError> {
         if summaries.read().next_due().is_none() || self.db.get_pinned(key_layout::HISTORY)?.is_none() {
             return Ok(());
@@ -243,7 +244,7 @@ impl RocksEngine {
         self.db.merge_small_files()
     }
 
-    /// For changes that no log entry repeats after a crash.
+    /// Writes and flushes changes that no log entry would repeat after a crash.
     pub(crate) fn write_durably(&self, batch: WriteBatch) -> Result<(), StorageError> {
         self.db.write_batch(&batch)?;
         self.db.flush()
@@ -283,7 +284,7 @@ impl RocksEngine {
     }
 }
 
-/// A file that is missing or has unknown content is damage; a lock held by another process is not.
+/// Classifies an error of opening. A file that is missing or has unknown content is damage, but a lock of another process is not.
 fn open_error(dir: &Path, error: rocksdb::Error) -> StorageError {
     match (error.kind(), error.into()) {
         (_, StorageError::Corrupt { reason, .. }) => StorageError::corrupt(dir.display(), reason),
@@ -314,8 +315,11 @@ fn verify(db: &DB, throttle: Throttle<'_>) -> Result<bool, StorageError> {
             sizes[passed] += Size::of(key, header.exists().then(|| value.len()));
         }
         read += key.len() + stored.len();
-        if read >= SCRUB_CHUNK_BYTES && !throttle(std::mem::take(&mut read) as u64) {
-            return Ok(false);
+        if read >= SCRUB_CHUNK_BYTES {
+            if !throttle(read as u64) {
+                return Ok(false);
+            }
+            read = 0;
         }
         items.next();
     }

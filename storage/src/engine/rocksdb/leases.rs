@@ -8,10 +8,10 @@ use crate::engine::key_layout;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::leases::{LeaseChanges, LeaseKeyRange, Leases};
 
-/// Removed entries in a row that a thread which must not wait may step over.
+/// A thread that must not wait may step over this many removed entries in a row.
 const QUICK_SKIPS_MAX: u64 = 1_000;
 
-/// With an empty `key`, that of the lease itself.
+/// Returns the engine's key that attaches `key` to a lease. An empty `key` gives that of the lease itself.
 pub(super) fn engine_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
     [key_layout::LEASE, &id.get().to_be_bytes(), key].concat()
 }
@@ -86,7 +86,8 @@ pub(crate) fn keys(db: &DB, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<
     if !may_wait {
         options.set_max_skippable_internal_keys(QUICK_SKIPS_MAX);
     }
-    let (prefix, mut keys) = (engine_key(range.id, &[]), Vec::new());
+    let prefix = engine_key(range.id, &[]);
+    let mut keys = Vec::new();
     let lower = [&prefix[..], range.after.map_or(&[][..], Key::as_bytes), &[0]].concat();
     scan::scan(db, options, (lower, end_of(&prefix)), false, |stored, _| {
         keys.push(key_layout::copy_key(&stored[prefix.len()..])?);

@@ -1,7 +1,7 @@
 //! Runs independent reads on several threads, if they wait for the disk.
 //!
-//! RocksDB reads one block at a time, but a disk answers many requests as fast as one. Reads from memory gain nothing from further
-//! threads, and would take the processors from clients.
+//! RocksDB reads one block at a time, but a disk serves many requests as fast as one. Reads from memory gain nothing from further threads,
+//! and would take the processors from clients.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::OnceLock;

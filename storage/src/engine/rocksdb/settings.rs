@@ -1,4 +1,4 @@
-//! How RocksDB is configured.
+//! Configures RocksDB.
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
 use vaultdb_kv::DiskPlan;
@@ -6,18 +6,18 @@ use vaultdb_kv::DiskPlan;
 use crate::options::StoreOptions;
 
 const BLOCK_BYTES: usize = 8 << 10;
-/// Pinned, so that a newer RocksDB does not write tables that the previous release cannot read.
+/// The format is pinned, so that a newer RocksDB does not write tables that the previous release cannot read.
 const TABLE_FORMAT: i32 = 7;
-/// About 0.1 % false positives. Each new key is looked up, and one false positive sends its whole batch to the blocking pool.
+/// This gives about 0.1 % false positives. Each new key is looked up, and one false positive sends its batch to the blocking pool.
 const BLOOM_BITS_PER_KEY: f64 = 16.0;
 /// The size of a memtable's Bloom filter, relative to the memtable.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// Many systems allow a process 1024 open files; the rest is for sockets and the Raft log.
 const OPEN_FILES_MAX: i32 = 512;
 const MEMTABLES_MAX: i32 = 3;
-/// One flush and one compaction at a time, since five nodes may share a host. A second compaction runs while writes would stall.
+/// One flush and one compaction run at a time, since five nodes may share a host. A second compaction runs while writes would stall.
 const BACKGROUND_JOBS: i32 = 3;
-/// The ratio of RocksDB's defaults. It also limits the memtables, each of which becomes a file.
+/// This is the ratio of RocksDB's defaults. It also limits the memtables, each of which becomes a file.
 const FILES_PER_COMPACTION: u64 = 4;
 /// A compaction rewrites each file that level 0 overlaps. Older values stay out of it only if they share no file with records, so
 /// files end where the first byte of the keys changes.
@@ -26,20 +26,20 @@ const FILES_OF_ONE_KIND: &str = "sst_partitioner_factory={id=SstPartitionerFixed
 const UNCACHE_DELETED_FILES: &str = "uncache_aggressiveness=300";
 /// Each cleanup of the history deletes a range. The cost of reading a memtable grows with the square of their number.
 const FLUSH_AFTER_RANGE_DELETIONS: &str = "memtable_max_range_deletions=64";
-/// Level 0, and all others. A flushed file is soon rewritten, so compressing it would be wasted.
+/// The compression of level 0, and of all others. A flushed file is soon rewritten, so compressing it would be wasted.
 const COMPRESSION_PER_LEVEL: [DBCompressionType; 2] = [DBCompressionType::None, DBCompressionType::Lz4];
 /// Each start and each snapshot writes a copy of the manifest, also on a full disk.
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 /// Beyond this, RocksDB replaces a manifest that is mostly about deleted files. Its default is 1 GiB.
 const MANIFEST_BYTES: usize = 256 << 10;
-/// RocksDB's own log, for post-mortems.
+/// The limits of RocksDB's own log, which serves post-mortems.
 const INFO_LOG_FILES_MAX: usize = 2;
 const INFO_LOG_BYTES_MAX: usize = 4 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// While everything is read once, only indexes are worth caching.
 const SCRUB_CACHE_BYTES: usize = 4 << 20;
 
-/// For all databases of a node: copies share the block cache.
+/// Returns the options for all databases of a node. Their copies share the block cache.
 pub(crate) fn options(store: &StoreOptions) -> Options {
     let compaction_bytes = store.disk.plan().compaction_bytes;
     let file_bytes = compaction_bytes / FILES_PER_COMPACTION;
@@ -72,7 +72,7 @@ pub(crate) fn options(store: &StoreOptions) -> Options {
     options
 }
 
-/// With a small block cache of its own, which does not hide what is on the disk.
+/// Returns the options for a scrub. It gets a small block cache of its own, so that cached blocks do not hide what is on the disk.
 pub(super) fn for_scrub(options: &Options) -> Options {
     let mut options = options.clone();
     options.set_block_based_table_factory(&table(SCRUB_CACHE_BYTES));
@@ -85,10 +85,10 @@ fn table(block_cache_bytes: usize) -> BlockBasedOptions {
     table.set_block_size(BLOCK_BYTES);
     table.set_format_version(TABLE_FORMAT);
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    // So that the block cache bounds the memory of indexes and filters, too.
+    // Indexes and filters go into the block cache, so that it bounds their memory, too.
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // In small blocks: otherwise a cache miss would read the whole filter of a file, a megabyte or more, for one write.
+    // They are split into small blocks. Otherwise a cache miss would read a file's whole filter, a megabyte or more, for one write.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table

@@ -28,7 +28,7 @@ pub(crate) struct RocksView<'e> {
 impl<'e> RocksView<'e> {
     pub(crate) fn new(db: &'e DB) -> Result<Self, StorageError> {
         let snapshot = db.snapshot();
-        // Stored in the same batch as the data, so this is exactly what the snapshot holds.
+        // The applied id is stored in the same batch as the data, so it says exactly what the snapshot holds.
         let (log_id, revision) = match snapshot.get_pinned(key_layout::APPLIED)? {
             Some(stored) => key_layout::decode("the applied log id", &stored)?,
             None => (None, 0),
@@ -36,7 +36,7 @@ impl<'e> RocksView<'e> {
         Ok(Self { db, snapshot, log_id, revision })
     }
 
-    /// Reads values that are stored apart. One that is missing is damage.
+    /// Reads blobs, in the order of their positions in the list. A missing blob is damage.
     pub(crate) fn values(&self, positions: &[Position]) -> Result<Vec<DBPinnableSlice<'_>>, ReadFailure> {
         let read = |number: usize| {
             let mut options = ReadOptions::default();
@@ -61,8 +61,8 @@ impl<'e> RocksView<'e> {
         leases::page(self.db, options, after, leases_max)
     }
 
-    /// The summaries of the edge must be those of this view. A folder often fills its last range, so the few other keys are counted
-    /// instead of its own.
+    /// Measures the keys at the edge of a range. The summaries of the edge must be those of this view. A folder often fills its last range,
+    /// so the few other keys are counted instead of its own.
     pub(crate) fn measure(&self, edge: &Edge) -> Result<Size, ReadFailure> {
         if let Some(range_size) = edge.range_size {
             let outside = self.size_of(edge.outside(), OUTSIDE_RECORDS_MAX)?;
@@ -73,13 +73,14 @@ impl<'e> RocksView<'e> {
         Ok(self.size_of([edge.part.clone()], usize::MAX)?.expect("there are fewer records"))
     }
 
-    /// `None` if they have more records than that.
+    /// Returns the size of the keys in these ranges, or `None` if they have more than `records_max` records.
     fn size_of(
         &self,
         ranges: impl IntoIterator<Item = KeyBounds>,
         records_max: usize,
     ) -> Result<Option<Size>, ReadFailure> {
-        let (mut size, mut records) = (Size::default(), 0);
+        let mut size = Size::default();
+        let mut records = 0;
         for bounds in ranges {
             let is_complete = self.scan_records(&bounds, false, &mut |key, header, value| {
                 size += Size::of(key, header.exists().then(|| value.len()));
