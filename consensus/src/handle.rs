@@ -37,7 +37,7 @@ use crate::write_latency::Stages;
 
 const TRANSFER_MS_MAX: u64 = 2_000;
 
-/// A running node. Cheap to clone; usable from any thread that has a tokio runtime.
+/// A running node. The handle is cheap to clone, and works on any thread that has a tokio runtime.
 #[derive(Clone)]
 pub struct Consensus {
     pub(crate) running: Arc<Running>,
@@ -45,7 +45,7 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Opens the stores, starts the consensus thread and returns once the node takes part. Blocks.
+    /// Opens the stores, starts the consensus thread, and blocks until the node takes part.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing keeps running after an error.
@@ -54,7 +54,7 @@ impl Consensus {
         Ok(Consensus { running, thread: Arc::new(thread) })
     }
 
-    /// Cheap enough for each request.
+    /// Returns what this node knows about the leader. This is cheap enough for each request.
     pub fn leadership(&self) -> Arc<Leadership> {
         self.running.context.leadership()
     }
@@ -63,13 +63,13 @@ impl Consensus {
         self.running.context.leadership.subscribe()
     }
 
-    /// For how long this node has looked for a leader with a majority; zero while it has one. A pause of the process does not count.
+    /// Reports how long this node has looked for a leader with a majority, or zero while it has one. A pause of the process does not count.
     pub fn leaderless(&self) -> watch::Receiver<Duration> {
         self.running.context.leaderless.subscribe()
     }
 
-    /// Proposes on this node as the leader. One answer per command, in order, by the deadline. `since`: when the batch was
-    /// submitted, for the metrics.
+    /// Proposes a batch on this node, which must be the leader. Returns one response per command, in order, by the deadline. `since` is the
+    /// time at which the batch was submitted, for the metrics.
     pub async fn propose(
         &self,
         batch: Vec<Arc<Command>>,
@@ -79,7 +79,7 @@ impl Consensus {
         let count = batch.len();
         let running = self.running.clone();
         let commands = submitted(batch.into_iter().map(SharedCommand::new), since).collect();
-        // The answers arrive one by one. On the consensus runtime, the caller's thread is woken only once.
+        // The responses arrive one by one. They are collected on the consensus runtime, so that the caller's thread is woken only once.
         let proposed =
             self.running.context.runtime.spawn(async move { running.propose(commands, deadline).await });
         proposed.await.unwrap_or_else(|_| {
@@ -87,7 +87,7 @@ impl Consensus {
         })
     }
 
-    /// Sends a batch to the leader. One answer per command, in order, by the deadline.
+    /// Sends a batch to the leader. Returns one response per command, in order, by the deadline.
     pub async fn forward(
         &self,
         to: NodeId,
@@ -102,7 +102,7 @@ impl Consensus {
         .await
     }
 
-    /// Like [`Consensus::propose`], but each command is answered once it is durable in this node's log. It may still be lost.
+    /// Like [`Consensus::propose`], but responds to each command once it is durable in this node's log. The command may still be lost.
     pub async fn accept(
         &self,
         batch: Vec<Arc<Command>>,
@@ -111,7 +111,7 @@ impl Consensus {
         self.running.accept(batch.into_iter().map(SharedCommand::new).collect(), deadline).await
     }
 
-    /// Like [`Consensus::accept`], on the leader.
+    /// Sends a batch to the leader, which handles it as in [`Consensus::accept`].
     pub async fn forward_accept(
         &self,
         to: NodeId,
@@ -126,12 +126,12 @@ impl Consensus {
         .await
     }
 
-    /// The index of the last applied entry. It changes once the effect is readable, also by a snapshot.
+    /// Reports the index of the last applied entry. It changes once the effect of an entry or a snapshot is readable.
     pub fn subscribe_applied(&self) -> watch::Receiver<u64> {
         self.running.context.applied.clone()
     }
 
-    /// Whether the local store may be read as it is. Cheap enough for each read.
+    /// Returns whether the local store may be read without waiting. This is cheap enough for each read.
     pub fn is_fresh(&self, wanted: &Freshness) -> bool {
         self.running.reads.is_fresh(wanted)
     }
@@ -146,7 +146,7 @@ impl Consensus {
         self.running.reads.wait(wanted, deadline).await
     }
 
-    /// Asks the leader for the time of a lease, which begins anew with `renew`. Writes no log entry.
+    /// Asks the leader for the remaining time of a lease, which starts anew if `renew` is set. This writes no log entry.
     ///
     /// # Errors
     /// [`ReadError::Refused`] if the lease has ended, [`ReadError::NoLeader`], [`ReadError::Overloaded`].
@@ -159,7 +159,7 @@ impl Consensus {
         self.running.keep_alives.ask(KeepAliveRequest { id, renew }, deadline).await
     }
 
-    /// Adds a node as a learner; it becomes a voter once it has caught up. Idempotent. Works on any node.
+    /// Adds a node as a learner, which becomes a voter once it has caught up. The call is idempotent and works on any node.
     ///
     /// # Errors
     /// [`AdminError::Conflict`] when a reachable member has that name; otherwise see [`AdminError`].
@@ -168,13 +168,13 @@ impl Consensus {
         self.on_runtime(async move { join(&running.changes, request, deadline).await }).await
     }
 
-    /// Moves leadership to the named voter, or to the best one. Returns the new leader's name. Works on any node.
+    /// Moves leadership to the named voter, or to the best one, and returns the new leader's name. The call works on any node.
     pub async fn transfer_leader(&self, to: Option<String>, deadline: Instant) -> Result<String, AdminError> {
         let running = self.running.clone();
         self.on_runtime(async move { move_leader(&running.context, to, deadline).await }).await
     }
 
-    /// Idempotent, except that a member that is already removed is unknown. Works on any node.
+    /// Changes or removes a member. The call works on any node. It is idempotent, except that a member that is already removed is unknown.
     ///
     /// # Errors
     /// [`AdminError::NoSuchMember`], [`AdminError::WouldLoseQuorum`]; otherwise see [`AdminError`].
@@ -187,7 +187,7 @@ impl Consensus {
         self.on_runtime(async move { change_member(&running.changes, order, deadline).await }).await
     }
 
-    /// A caller that goes away must not stop a change half-way, so each runs on a task of its own.
+    /// Runs a change on a task of its own, so that a caller that goes away cannot stop it half-way.
     async fn on_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, AdminError>> + Send + 'static,
@@ -215,12 +215,12 @@ impl Consensus {
         reason.unwrap_or_else(|| "consensus stopped".into())
     }
 
-    /// The condition of this node's data. From memory.
+    /// Returns the condition of this node's data. This reads only memory.
     pub fn integrity(&self) -> IntegrityStatus {
         self.running.integrity.status(&self.running.context.store)
     }
 
-    /// Leaves out the members that do not respond.
+    /// Asks the other members for their alarms. Members that do not respond are left out.
     pub async fn alarms_of_peers(&self) -> Vec<(NodeId, Alarms)> {
         let context = &self.running.context;
         let peers =
@@ -228,8 +228,10 @@ impl Consensus {
         health_of(context, peers).await.into_iter().map(|(id, health)| (id, health.alarms)).collect()
     }
 
+    /// Asks a member for a report.
+    ///
     /// # Errors
-    /// Why the member has sent none.
+    /// The error says why the member has sent no report.
     pub async fn report_of(&self, member: NodeId, query: String) -> Result<Bytes, String> {
         member_reports::report_of(&self.running.context, member, query).await
     }
@@ -238,13 +240,13 @@ impl Consensus {
         self.running.report_requests.next().await
     }
 
-    /// From memory.
+    /// Returns the status of the cluster as this node sees it. This reads only memory.
     pub fn status(&self) -> ClusterStatus {
         let Running { context, transfers, agreement, .. } = &*self.running;
         cluster_status(context, transfers, agreement)
     }
 
-    /// Cheap enough for each request.
+    /// Returns whether this node has noticed a split brain. This is cheap enough for each request.
     pub fn standing(&self) -> Arc<SplitBrainStatus> {
         self.running.standing.current()
     }
@@ -254,7 +256,8 @@ impl Consensus {
         self.running.standing.withdrawn().await;
     }
 
-    /// Whether this node has saved the addresses that it needs after damage. A failed attempt counts, so that a full disk serves reads.
+    /// Returns whether this node has saved the addresses that it needs after damage. A failed attempt counts, so that a node with a full
+    /// disk still serves reads.
     pub fn has_saved_members(&self) -> bool {
         self.running.context.has_saved_members.load(Ordering::Relaxed)
     }
@@ -264,12 +267,12 @@ impl Consensus {
         self.running.standing.starts_over.notified().await;
     }
 
-    /// Whether a member must still reach this node before it is ready. From memory.
+    /// Returns whether a member must still reach this node before it is ready. This reads only memory.
     pub fn awaits_calls(&self) -> bool {
         awaits_calls(&self.running.context)
     }
 
-    /// Whether the store has had all that the leader had committed, at any time since the start. Cheap once that is so.
+    /// Returns whether the store has had all committed entries at any time since the start. The call is cheap once that is true.
     pub fn has_caught_up(&self) -> bool {
         let Running { context, has_caught_up, .. } = &*self.running;
         let is_current = || {
@@ -282,8 +285,8 @@ impl Consensus {
         has_caught_up.load(Relaxed)
     }
 
-    /// Whether the store has applied the entry that made this node a member. It then has all that was committed before. That includes
-    /// everything that this node had served before it lost its disk, because it has returned with a new id.
+    /// Returns whether the store has applied the entry that made this node a member, and so everything that was committed before it. This
+    /// includes all that the node had served before it lost its disk, because it has returned with a new id.
     pub fn has_applied_own_join(&self) -> bool {
         let context = &self.running.context;
         context.applied_membership().is_ok_and(|membership| membership.get_node(&context.me.id).is_some())
@@ -293,7 +296,7 @@ impl Consensus {
         &self.running.stages
     }
 
-    /// How long the log has made nothing durable although something is pending. From memory.
+    /// Returns how long the log has made nothing durable although something is pending. This reads only memory.
     pub fn log_standstill(&self) -> Duration {
         self.running.context.log_progress.standstill()
     }
@@ -302,13 +305,13 @@ impl Consensus {
         self.running.context.store.clone()
     }
 
-    /// Must be awaited before the process exits by itself. If the data were found corrupt, they are then marked on disk, so
-    /// that the next start does not use them, or that took longer than two seconds.
+    /// Marks the data on disk if they were found corrupt, so that the next start does not use them. It gives up after two seconds. The
+    /// process must await this before it exits by itself.
     pub async fn mark_corruption(&self) {
         mark_corruption(&self.running.context.store, self.running.data_dir.as_deref()).await;
     }
 
-    /// Transfers leadership, stops openraft and flushes the store. Idempotent.
+    /// Transfers leadership, stops openraft and flushes the store. The call is idempotent.
     pub async fn shutdown(&self) {
         let context = &self.running.context;
         leave(context, Instant::now() + Duration::from_millis(TRANSFER_MS_MAX)).await;
@@ -324,8 +327,8 @@ impl Consensus {
         self.thread.stop.send_replace(true);
         let thread = self.thread.handle.lock().take();
         if let Some(thread) = thread {
-            // A panic of that thread was reported when it happened.
-            drop(spawn_blocking(move || drop(thread.join())).await);
+            // The result is ignored, because a panic of that thread was reported when it happened.
+            let _ = spawn_blocking(move || thread.join()).await;
         }
     }
 }

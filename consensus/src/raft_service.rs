@@ -1,4 +1,4 @@
-//! Answers the requests of peers.
+//! Responds to the requests of peers.
 
 use std::future::Future;
 use std::io;
@@ -63,10 +63,10 @@ use crate::write::propose::Proposer;
 use crate::write::space_reports;
 use crate::write_latency::Stages;
 
-/// Longest time for a forwarded request, whatever its sender asks for.
+/// The longest time for a forwarded request, whatever its sender asks for.
 const DEADLINE_MS_MAX: u64 = 60_000;
 
-/// The running parts of a node, as far as its peers or its handle use them.
+/// The running components of a node that its peers or its handle use.
 pub struct Running {
     pub context: Arc<Context>,
     pub data_dir: Option<PathBuf>,
@@ -96,7 +96,7 @@ pub struct Running {
     pub election_clock: Arc<ElectionClock>,
     /// No vote is given before this time, because a lease that this node granted before a restart may last until then.
     pub votes_from: Instant,
-    /// The store has once had all that the leader had committed.
+    /// This is set once the store has had all entries that the leader had committed.
     pub has_caught_up: AtomicBool,
 }
 
@@ -121,6 +121,7 @@ impl PeerService for Running {
         newcomers::answer(&self.changes, call).await
     }
 
+    /// Hands an append to openraft before it returns, so that appends keep their order. The future yields the response.
     fn append(
         self: Arc<Self>,
         mut append: Append,
@@ -167,21 +168,21 @@ impl PeerService for Running {
             // The entries are in the log now, so the next measurement shows them.
             drop(booking);
             match result {
-                Ok(answer) => {
+                Ok(outcome) => {
                     // The sender does not lead if there is a higher vote.
-                    if !matches!(answer, Err(AppendError::HigherVote(_))) {
+                    if !matches!(outcome, Err(AppendError::HigherVote(_))) {
                         self.heard_leader(term, arrived);
                     }
-                    if let Some(prev) = prev.filter(|_| answer.is_ok()) {
+                    if let Some(prev) = prev.filter(|_| outcome.is_ok()) {
                         self.history.note_shared(prev);
                     }
-                    if answer.is_ok() && lacks_space {
+                    if outcome.is_ok() && lacks_space {
                         return Response::Refused("the disk is full".into());
                     }
-                    if answer.is_ok() && !self.proposer.backlog.wait_for_store(committed).await {
+                    if outcome.is_ok() && !self.proposer.backlog.wait_for_store(committed).await {
                         return Response::Refused("the store is behind".into());
                     }
-                    Response::Append(append_answer(answer))
+                    Response::Append(append_response(outcome))
                 }
                 Err(e) => Response::Refused(e.to_string()),
             }
@@ -194,6 +195,7 @@ impl PeerService for Running {
     }
 
     async fn answer(self: Arc<Self>, caller: Caller, request: Request) -> Response {
+        // A client of that follower is waiting, so its entries should not be held back.
         if matches!(request, Request::ReadIndex(_) | Request::CommitIndex(_) | Request::Propose { .. }) {
             self.context.pacing.hurry(caller.node);
         }
@@ -205,12 +207,12 @@ impl PeerService for Running {
             Request::Propose { commands, deadline_ms } => {
                 Response::Propose(self.propose(commands, deadline(deadline_ms)).await)
             }
-            // Boxed, since the future of each request is copied several times on its way into a task.
-            other => Box::pin(self.answer_other(caller, other)).await,
+            // The rare requests are boxed to keep this future small, since it is copied several times on its way into a task.
+            other => Box::pin(self.respond_to_other(caller, other)).await,
         }
     }
 
-    /// A large append can fill the link, so that heartbeats are lost. Its parts postpone this node's campaign, but grant no lease.
+    /// Postpones this node's campaign while a large append arrives, because that can crowd out the heartbeats. It grants no lease.
     fn received_part(&self, caller: Caller) {
         if self.context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller.node) {
             self.election_clock.reset(Instant::now());
@@ -220,13 +222,13 @@ impl PeerService for Running {
     fn disconnected(&self, caller: Caller) {
         self.offers.close(caller);
         let snapshot_sink = self.snapshot_sink.clone();
-        // Nobody waits: the next reception does what is left undone.
-        drop(self.context.runtime.spawn_blocking(move || snapshot_sink.abandon(caller)));
+        // Nobody waits for this task. The next transfer of a snapshot does whatever it leaves undone.
+        self.context.runtime.spawn_blocking(move || snapshot_sink.abandon(caller));
     }
 }
 
 impl Running {
-    /// Proposes the writes of clients, of this node or of another one.
+    /// Proposes writes that clients have sent to this node or to a follower.
     pub async fn propose(
         &self,
         commands: Vec<SharedCommand>,
@@ -246,7 +248,7 @@ impl Running {
 
     /// Returns whether the append may continue the log, including the entries that are on their way to it.
     ///
-    /// After a refused append, the next ones would leave a gap. openraft answers them with a conflict, so they need no space.
+    /// After a refused append, the next ones would leave a gap. openraft responds to them with a conflict, so they need no space.
     fn may_follow_log(&self, append: &Append) -> bool {
         let prev = append.prev.map_or(0, |prev| prev.index);
         prev <= self.last_booked_index.load(Ordering::Relaxed)
@@ -276,7 +278,7 @@ impl Running {
         Some(booking)
     }
 
-    async fn answer_other(&self, caller: Caller, request: Request) -> Response {
+    async fn respond_to_other(&self, caller: Caller, request: Request) -> Response {
         match request {
             Request::Vote(call) => self.vote(call).await,
             Request::PreVote(call) => self.pre_vote(call).await,
@@ -297,8 +299,8 @@ impl Running {
                 self.transfer_snapshot(caller, request).await.unwrap_or_else(Response::Refused)
             }
             Request::GetMembership => {
-                let answer = is_member(&self.context, &self.read_index, caller.node).await;
-                answer.map_or_else(Response::Refused, Response::IsMember)
+                let membership = is_member(&self.context, &self.read_index, caller.node).await;
+                membership.map_or_else(Response::Refused, Response::IsMember)
             }
             Request::ExchangeCheckpoints(checkpoints) => {
                 if self.context.membership().get_node(&caller.node).is_some() {
@@ -306,9 +308,9 @@ impl Running {
                 }
                 Response::Checkpoints(self.context.store.share_checkpoints())
             }
-            Request::Leases(questions) => {
-                let answers = self.lease_keeper.answer(&questions).await;
-                answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
+            Request::Leases(requests) => {
+                let responses = self.lease_keeper.respond(&requests).await;
+                responses.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
             Request::CanLead(offer) => verdict(can_lead(&self.context, &self.proposer.backlog, offer).await),
             Request::CallBack => call_back(&self.context, caller.node).await,
@@ -341,14 +343,14 @@ impl Running {
         }
     }
 
-    /// openraft accepted an append of the leader of `term` that arrived at `at`.
+    /// Notes that openraft has accepted an append from the leader of `term`, which arrived at `at`.
     fn heard_leader(&self, term: u64, at: Instant) {
         self.election_clock.reset(at);
         self.read_index.leases.grant(term, at);
     }
 
-    /// Answers once openraft has accepted the leader. The append is answered only when the leader's vote is durable here: on a slow
-    /// disk the leader would conclude that it has lost its quorum, and this node that it has lost the leader.
+    /// Responds to a heartbeat as soon as openraft has accepted the leader. openraft itself responds only once the leader's vote is durable
+    /// here. On a slow disk, the leader would then conclude that it has lost its quorum, and this node that it has lost the leader.
     async fn heartbeat(self: Arc<Self>, append: Append) -> Response {
         let term = append.vote.term;
         let leader = raft_vote(append.vote);
@@ -359,11 +361,11 @@ impl Running {
             Err(e) => return Response::Refused(e.to_string()),
         };
         let (tell, accepted) = oneshot::channel();
-        // openraft does this after it has processed the append. If it has stopped, the append fails.
+        // openraft runs this comparison after it has processed the append. If openraft has stopped, the append reports that.
         let compare = move |state: &RaftState<TypeConfig>| {
             tell.send(*state.vote_ref() == leader).ok();
         };
-        drop(self.context.raft.external_request(compare).await);
+        let _ = self.context.raft.external_request(compare).await;
         tokio::select! {
             biased;
             response = appended => {
@@ -387,14 +389,14 @@ impl Running {
             request.leadership_transfer_from = self.predecessor_of(&call).await;
         }
         let voted = self.context.raft.vote(request).await;
-        if voted.as_ref().is_ok_and(|answer| answer.vote_granted) {
+        if voted.as_ref().is_ok_and(|response| response.vote_granted) {
             self.election_clock.reset(Instant::now());
         }
-        vote_answer(voted)
+        vote_response(voted)
     }
 
-    /// The vote of the leader that transfers leadership to this candidate, if this node follows that leader. The call need not name it: a
-    /// successor campaigns in the next term, and a term has one leader.
+    /// Returns the vote of the leader that transfers leadership to this candidate, if this node follows that leader. The call need not name
+    /// the leader: a successor campaigns in the next term, and a term has one leader.
     async fn predecessor_of(&self, call: &VoteCall) -> Option<RaftVote> {
         let own = self.context.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
         (own.committed && own.leader_id.term + 1 == call.vote.term).then_some(own)
@@ -402,12 +404,13 @@ impl Running {
 
     async fn pre_vote(&self, call: VoteCall) -> Response {
         self.wait_to_vote(&call).await;
-        // openraft would answer once the vote is durable, and perhaps help a second candidate against the one that gets it.
-        if self.context.log_progress.is_saving_vote() || self.election_clock.goes_before(&call, &self.context)
-        {
+        // openraft would respond once its vote is durable, and might then help a second candidate against the one that got the vote.
+        let is_election_running = self.context.log_progress.is_saving_vote()
+            || self.election_clock.goes_before(&call, &self.context);
+        if is_election_running {
             return Response::Refused("another election is in progress".into());
         }
-        vote_answer(self.context.raft.pre_vote(vote_request(&call)).await)
+        vote_response(self.context.raft.pre_vote(vote_request(&call)).await)
     }
 
     async fn take_leadership(&self, request: TransferLeaderRequest<TypeConfig>) -> Response {
@@ -416,7 +419,7 @@ impl Running {
             let vote = *request.from_leader();
             let prev_log_id = request.last_log_id().copied();
             let append = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
-            drop(self.context.raft.append_entries(append).await);
+            let _ = self.context.raft.append_entries(append).await;
         }
         match self.context.raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => Response::Done,
@@ -433,7 +436,7 @@ impl Running {
         }
     }
 
-    /// Requests that a peer sends only to the leader.
+    /// Responds to the requests that a peer sends only to the leader.
     async fn administer(&self, request: Request) -> Response {
         if !self.context.is_leader() {
             return Response::Refused("not the leader".into());
@@ -482,7 +485,7 @@ impl Running {
         }
     }
 
-    /// Quarantined tables go if the leader's snapshot of this size would fill the disk.
+    /// Removes the quarantined tables if the leader's snapshot of this size would otherwise not fit on the disk.
     async fn free_quarantined_space(&self, bytes: u64) -> Result<(), String> {
         let lacks_room = self.context.disk_budget.plan().room_bytes < snapshot_cost(bytes);
         let Some(dir) = self.data_dir.clone().filter(|_| lacks_room) else { return Ok(()) };
@@ -490,18 +493,19 @@ impl Running {
         removed.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
     }
 
-    /// Returns this node's vote.
+    /// Installs the snapshot that has been received, and returns this node's vote.
     async fn install_snapshot(&self, caller: Caller) -> Result<vaultdb_storage::Vote, String> {
         let Received { leader, snapshot, transfer } = self.snapshot_sink.clone().finish(caller).await?;
         let snapshot = raft_snapshot(snapshot).map_err(|e| e.to_string())?;
         let installed = self.context.raft.install_full_snapshot(raft_vote(leader), snapshot).await;
-        let answer = installed.map_err(|e| e.to_string())?;
+        let response = installed.map_err(|e| e.to_string())?;
         transfer.complete();
-        Ok(vote(&answer.vote))
+        Ok(vote(&response.vote))
     }
 }
 
-/// Returns a check for the last index of the snapshot, if that is beyond this node's log and its sender may still lead.
+/// Returns a check of whether the state may be removed to make room for a snapshot. The check yields the snapshot's last index if that is
+/// beyond this node's log and the sender may still lead.
 fn may_vacate_for(
     context: Arc<Context>,
     highest_received: Arc<AtomicU64>,
@@ -527,13 +531,15 @@ fn deadline(ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(ms.min(DEADLINE_MS_MAX))
 }
 
-/// Whether a leader can have sent it. openraft relies on it, and would store a log with gaps.
+/// Returns whether a leader can have sent this append. openraft does not check that, and would store a log with gaps.
 fn is_consistent(append: &Append) -> bool {
     let Append { vote, prev, entries, leader_commit } = append;
     let mut last = *prev;
     let are_consecutive = entries.iter().all(|(id, _)| {
         let follows = |last: LogId| id.index == last.index + 1 && id.term >= last.term;
-        last.replace(*id).map_or(id.index == 0, follows)
+        let is_next = last.map_or(id.index == 0, follows);
+        last = Some(*id);
+        is_next
     });
     are_consecutive && last.max(*leader_commit).is_none_or(|last| last.term <= vote.term)
 }
@@ -550,7 +556,7 @@ fn append_request(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>
     })
 }
 
-fn append_answer(result: AppendResult<TypeConfig>) -> AppendAnswer {
+fn append_response(result: AppendResult<TypeConfig>) -> AppendAnswer {
     match result {
         Ok(_) => AppendAnswer::Success,
         Err(AppendError::HigherVote(higher)) => AppendAnswer::HigherVote(vote(&higher)),
@@ -565,7 +571,7 @@ fn vote_request(call: &VoteCall) -> VoteRequest<TypeConfig> {
     VoteRequest::new(raft_vote(call.vote), call.last.map(raft_log_id))
 }
 
-fn vote_answer<E: std::fmt::Display>(result: Result<VoteResponse<TypeConfig>, E>) -> Response {
+fn vote_response<E: std::fmt::Display>(result: Result<VoteResponse<TypeConfig>, E>) -> Response {
     match result {
         Ok(v) => Response::Vote(VoteAnswer {
             vote: vote(&v.vote),

@@ -1,6 +1,6 @@
-//! The leader's part: answers keepalives, and proposes what the timers have decided.
+//! Keeps the leases on the leader: responds to keepalives, and proposes what the timers have decided.
 //!
-//! Invariant: a keepalive is answered after a majority has confirmed the leader. Any later leader starts its timers after that.
+//! Invariant: a keepalive gets its response after a majority has confirmed the leader. Any later leader starts its timers after that.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::read_index::confirmation::ReadIndex;
 use crate::transport::message::{KeepAliveRequest, KeepAliveResponse, ReadOnlyOption};
 use crate::write::propose::Proposer;
 
-/// Time between two confirmations for the clock, while there are leases.
+/// While there are leases, the leader is confirmed at this interval, which advances the lease clock.
 const TICK: Duration = Duration::from_millis(100);
-/// Longest wait for entries that may grant a lease which is not known yet. The other questions of the message wait as well.
+/// The longest wait for entries that may grant a lease which is not known yet. The other requests of the message wait as well.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(100);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// With a backlog, the keeper pauses this many times as long as it has worked, which leaves the rest to clients.
@@ -32,7 +32,7 @@ const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 12, pause_max: Duration:
 pub struct LeaseKeeper {
     context: Arc<Context>,
     read_index: Arc<ReadIndex>,
-    /// `None` unless this node leads.
+    /// This is `None` unless this node leads.
     state: Mutex<Option<TermState>>,
     ticked: Notify,
 }
@@ -56,7 +56,7 @@ struct Work {
     /// The updates of each log entry.
     entries: Vec<Vec<(LeaseStamp, LeaseUpdate)>>,
     has_more: bool,
-    /// Timers that were started for new leases.
+    /// The number of timers that were started for new leases.
     started: usize,
 }
 
@@ -65,39 +65,44 @@ impl LeaseKeeper {
         Self { context, read_index, state: Mutex::default(), ticked: Notify::new() }
     }
 
-    /// One answer for each question, if this node leads. Only the answer that a lease has ended depends on applied entries.
-    pub async fn answer(&self, questions: &[KeepAliveRequest]) -> Option<Vec<KeepAliveResponse>> {
+    /// Returns one response for each request, if this node leads. Only the response that a lease has ended depends on applied entries.
+    pub async fn respond(&self, requests: &[KeepAliveRequest]) -> Option<Vec<KeepAliveResponse>> {
         let waits_for_apply = failpoint::is_on("keepalive-waits-for-apply");
         // A later deadline is always safe. So a keepalive counts even if its confirmation fails or comes late.
-        let arrived = if waits_for_apply { None } else { self.look_up(questions, false) };
+        let arrived = if waits_for_apply { None } else { self.look_up(requests, false) };
         let index = self.read_index.get_as_leader(ReadOnlyOption::Quorum).await.ok()?;
         let mut applied = self.context.applied.clone();
-        if arrived.is_none_or(|answers| answers.contains(&KeepAliveResponse::AskAgain)) {
-            drop(timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index)).await);
+        if arrived.is_none_or(|responses| responses.contains(&KeepAliveResponse::AskAgain)) {
+            let _ = timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index)).await;
         }
         let is_current = *applied.borrow() >= index;
-        (is_current || !waits_for_apply).then(|| self.look_up(questions, is_current))?
+        if waits_for_apply && !is_current {
+            return None;
+        }
+        self.look_up(requests, is_current)
     }
 
-    /// `is_current`: whether all entries are applied that were committed when the questions arrived.
-    fn look_up(&self, questions: &[KeepAliveRequest], is_current: bool) -> Option<Vec<KeepAliveResponse>> {
-        let (mut state, leases) = (self.state()?, self.context.store.leases());
+    /// Looks up the leases, and renews those that ask for it. `is_current` says that all entries are applied that were committed when the
+    /// requests arrived.
+    fn look_up(&self, requests: &[KeepAliveRequest], is_current: bool) -> Option<Vec<KeepAliveResponse>> {
+        let mut state = self.state()?;
+        let leases = self.context.store.leases();
         let now = state.clock.at(Instant::now());
-        let answer = |&KeepAliveRequest { id, renew }| match leases.get(id) {
+        let respond = |&KeepAliveRequest { id, renew }| match leases.get(id) {
             _ if state.is_following && renew => KeepAliveResponse::AskAgain,
             Some(lease) if state.is_following && lease.is_ending() => KeepAliveResponse::Ended,
             Some(lease) if state.is_following => KeepAliveResponse::Alive(LeaseTime {
                 ttl: lease.terms.ttl,
                 remaining: lease.terms.ttl.duration(),
             }),
-            Some(lease) => state.timers.answer(lease, renew, now),
+            Some(lease) => state.timers.respond(lease, renew, now),
             None if is_current => KeepAliveResponse::Ended,
             None => KeepAliveResponse::AskAgain,
         };
-        Some(questions.iter().map(answer).collect())
+        Some(requests.iter().map(respond).collect())
     }
 
-    /// Runs for as long as consensus does.
+    /// Drives the lease clock and proposes updates, for as long as consensus runs.
     pub async fn run(self: Arc<Self>, proposer: Arc<Proposer>) {
         tokio::join!(self.drive_clock(), self.propose_updates(&proposer));
     }
@@ -144,12 +149,13 @@ impl LeaseKeeper {
     }
 
     fn find_work(&self) -> Option<Work> {
-        let (mut state, leases) =
-            (self.state().filter(|state| !state.is_following)?, self.context.store.leases());
+        let mut state = self.state().filter(|state| !state.is_following)?;
+        let leases = self.context.store.leases();
         let TermState { term, clock, timers, expiries, started: last_started, .. } = &mut *state;
-        // Read after the leases, so that no timer starts before its grant.
+        // The clock is read after the leases, so that no timer starts before its grant.
         let now = clock.at(Instant::now()).time;
-        let (mut new, mut started) = (leases.stamped_after(*last_started), 0);
+        let mut new = leases.stamped_after(*last_started);
+        let mut started = 0;
         for lease in new.by_ref().take(LEASE_UPDATES_MAX) {
             timers.start(lease, now);
             *last_started = Some(lease.stamp());
@@ -176,19 +182,27 @@ impl LeaseKeeper {
         Some(Work { term: *term, entries: entries.collect(), has_more, started })
     }
 
-    /// `None` unless this node leads and has applied all entries of earlier leaders. Each term begins without timers, and so
-    /// does the time after a promotion.
+    /// Locks the state of this term. Returns `None` unless this node leads and has applied all entries of earlier leaders. Each term begins
+    /// without timers, and so does the time after a promotion.
     fn state(&self) -> Option<MappedMutexGuard<'_, TermState>> {
-        let (leadership, applied) = (self.context.leadership(), self.context.store.applied().log_id);
+        let leadership = self.context.leadership();
+        let applied = self.context.store.applied().log_id;
         let term = applied.map(|id| id.term).filter(|term| leadership.is_local && leadership.term == *term);
         let mut state = self.state.lock();
         let follow = self.context.store.follow();
-        let (epoch, is_following) = (follow.epoch, follow.following.is_some());
-        if state.as_ref().map(|state| (state.term, state.epoch)) != term.map(|term| (term, epoch)) {
-            let (timers, expiries, started) = Default::default();
-            let clock = LeaseClock::new(Instant::now());
-            *state =
-                term.map(|term| TermState { term, epoch, is_following, clock, timers, expiries, started });
+        let epoch = follow.epoch;
+        let is_outdated =
+            state.as_ref().map(|state| (state.term, state.epoch)) != term.map(|term| (term, epoch));
+        if is_outdated {
+            *state = term.map(|term| TermState {
+                term,
+                epoch,
+                is_following: follow.following.is_some(),
+                clock: LeaseClock::new(Instant::now()),
+                timers: Timers::default(),
+                expiries: Expiries::default(),
+                started: None,
+            });
         }
         MutexGuard::try_map(state, Option::as_mut).ok()
     }

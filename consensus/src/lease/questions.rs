@@ -87,7 +87,7 @@ async fn ask_leader(
 ) -> Option<Vec<KeepAliveResponse>> {
     let leadership = context.leadership();
     if leadership.is_local {
-        return keeper.answer(&questions).await;
+        return keeper.respond(&questions).await;
     }
     match context.leader_connection(leadership.leader.as_ref()?).call(Request::Leases(questions)).await {
         Ok(Response::Leases(answers)) => Some(answers),

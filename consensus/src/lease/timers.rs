@@ -1,4 +1,4 @@
-//! The deadlines of leases during one term of this leader. All times are those of the `clock`. Does no I/O.
+//! Keeps the deadlines of leases during one term of this leader. It does no I/O, and all times are those of the `clock`.
 //!
 //! Invariant: a keepalive succeeds only while no entry of the log can shorten its lease.
 
@@ -19,16 +19,16 @@ const SAVED_TTL_MIN: Duration = Duration::from_secs(600);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// After an outage, a client has its TTL to send the next keepalive, or this long if that is less.
 const GRACE_MAX: Duration = Duration::from_secs(60);
-/// Timers that one search for revoked leases looks at. Several times as many as the keeper starts meanwhile.
+/// The number of timers that one search for revoked leases looks at. It is several times as many as the keeper starts meanwhile.
 const SWEEP_TIMERS_MAX: usize = 8 * LEASE_UPDATES_MAX;
 
 #[derive(Default)]
 pub struct Timers {
-    /// Boxed, since half of the slots of a tree that grows at its end are empty.
+    /// The timers are boxed, since half of the slots of a tree that grows at its end are empty.
     timers: BTreeMap<LeaseStamp, Box<Timer>>,
-    /// Where the search for revoked leases goes on.
+    /// The search for revoked leases continues after this stamp.
     swept: Option<LeaseStamp>,
-    /// One for each timer that has not expired. A keepalive does not move it: a check that comes too early only schedules the next one.
+    /// Each timer that has not expired has one check. A keepalive does not move it: a check that comes too early only schedules the next.
     checks: BTreeSet<(Duration, LeaseStamp)>,
 }
 
@@ -37,7 +37,8 @@ struct Timer {
     save_at: Duration,
     check_at: Duration,
     phase: Phase,
-    /// When the timer was started or renewed. `None` once an outage has extended it: with frequent outages it would never end.
+    /// The time at which the timer was started or renewed. It is `None` once an outage has extended the timer, because frequent outages
+    /// would otherwise extend it forever.
     renewed: Option<Duration>,
 }
 
@@ -46,7 +47,7 @@ struct Timer {
 enum Phase {
     Running,
     Saved,
-    /// It was renewed, but the entry that clears its saved time and makes it explicit is not known to be applied.
+    /// The lease was renewed, but the entry that clears its saved time and makes it explicit is not known to be applied.
     Clearing,
     Expired,
 }
@@ -72,13 +73,16 @@ impl Timers {
         });
     }
 
-    pub fn answer(&mut self, lease: &Lease, renew: bool, reading: Reading) -> KeepAliveResponse {
+    /// Returns the remaining time of a lease, after renewing it if `renew` is set.
+    pub fn respond(&mut self, lease: &Lease, renew: bool, reading: Reading) -> KeepAliveResponse {
         let now = reading.time;
         self.start(lease, now);
-        let (stamp, ttl) = (lease.stamp(), lease.terms.ttl);
+        let stamp = lease.stamp();
+        let ttl = lease.terms.ttl;
         let timer = self.timers.get_mut(&stamp).expect("just started");
         if renew && timer.phase != Phase::Expired && !failpoint::is_on("lease-unrenewed") {
-            (timer.deadline, timer.save_at) = (now + ttl.duration(), now + SAVE_INTERVAL);
+            timer.deadline = now + ttl.duration();
+            timer.save_at = now + SAVE_INTERVAL;
             timer.renewed = Some(now);
         }
         timer.allow_for_outage(ttl, reading);
@@ -89,7 +93,8 @@ impl Timers {
         if renew && (timer.phase == Phase::Saved || must_become_explicit) {
             self.checks.remove(&(timer.check_at, stamp));
             self.checks.insert((now, stamp));
-            (timer.phase, timer.check_at) = (Phase::Clearing, now);
+            timer.phase = Phase::Clearing;
+            timer.check_at = now;
         }
         match timer.phase {
             _ if lease.is_ending() => KeepAliveResponse::Ended,
@@ -102,8 +107,8 @@ impl Timers {
         self.checks.first().is_some_and(|(at, _)| *at <= now)
     }
 
-    /// The next updates to propose. An expiry comes once, and its timer stays until it is [`Timers::ended`]. A clearing is
-    /// repeated until it is [`Timers::committed`].
+    /// Returns the next updates to propose. An expiry comes once, and its timer stays until it is [`Timers::ended`]. A clearing is repeated
+    /// until it is [`Timers::committed`].
     pub fn take_due(
         &mut self,
         reading: Reading,
@@ -144,7 +149,7 @@ impl Timers {
         }
     }
 
-    /// An expired lease is gone from the state.
+    /// Drops the timer of an expired lease that is gone from the state.
     pub fn ended(&mut self, stamp: LeaseStamp) {
         self.timers.remove(&stamp);
     }
@@ -159,12 +164,13 @@ impl Timers {
 }
 
 impl Timer {
-    /// Keepalives may have failed in an outage, and clients do not repeat them at once.
+    /// Extends the deadline after an outage. Keepalives may have failed during it, and clients do not repeat them at once.
     fn allow_for_outage(&mut self, ttl: Ttl, reading: Reading) {
         let (Some(renewed), Some(resumed)) = (self.renewed, reading.resumed) else { return };
         let deadline = resumed + ttl.duration().min(GRACE_MAX);
         if self.phase != Phase::Expired && renewed <= resumed && deadline > self.deadline {
-            (self.deadline, self.renewed) = (deadline, None);
+            self.deadline = deadline;
+            self.renewed = None;
         }
     }
 
@@ -180,7 +186,8 @@ impl Timer {
         if now < self.save_at || ttl.duration() < SAVED_TTL_MIN {
             return None;
         }
-        (self.phase, self.save_at) = (Phase::Saved, now + SAVE_INTERVAL);
+        self.phase = Phase::Saved;
+        self.save_at = now + SAVE_INTERVAL;
         Some(LeaseUpdate::SaveRemaining(Some(Ttl::covering(self.deadline - now))))
     }
 }
@@ -221,7 +228,7 @@ mod tests {
         }
 
         fn renews(&mut self, at: u64) -> bool {
-            self.timers.answer(&self.lease, true, self.reading(at)) != KeepAliveResponse::AskAgain
+            self.timers.respond(&self.lease, true, self.reading(at)) != KeepAliveResponse::AskAgain
         }
     }
 

@@ -1,4 +1,4 @@
-//! openraft's calls to peers.
+//! Carries openraft's calls to peers: appends, heartbeats, votes and snapshots.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -36,16 +36,16 @@ use crate::transport::connection_pool::{ConnectionPool, Traffic};
 use crate::transport::message::{AppendAnswer, Request, Response, SnapshotBegin, VoteCall};
 use crate::transport::peer_table::PeerTable;
 
-/// How long a peer's disk may take for an append or a vote: as long as its log waits for the disk before it fails.
+/// The time that a peer's disk may take for an append or a vote. The peer's log waits equally long for its disk before it fails.
 const DISK_MS_MAX: u64 = 10_000;
-/// Appends in flight to a peer, however small. It processes 256 requests of a connection at once.
+/// The limit on appends in flight to a peer, however small they are. A peer processes 256 requests of a connection at once.
 const SMALL_APPENDS_MAX: usize = 192;
-/// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
+/// The response to a heartbeat may take this many heartbeat intervals. Until then, openraft sends this peer no further heartbeat.
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
-/// Time until a snapshot is offered again to a peer that has refused it.
+/// A peer that has refused a snapshot is offered one again after this pause.
 const REFUSED_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// Time for a peer to answer a ping before a snapshot is sent to it.
+/// A peer must respond to a ping within this time before a snapshot is sent to it.
 const PING_MS_MAX: u64 = 1_000;
 /// These pauses separate the attempts to reach a peer.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
@@ -53,7 +53,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 #[derive(Clone)]
 pub struct Network {
     pub connections: Arc<ConnectionPool>,
-    /// Of heartbeats, which do not wait for the follower's disk.
+    /// The round-trip times of heartbeats, which do not wait for the follower's disk.
     pub round_trips: Arc<Histogram>,
     pub transfers: Arc<Transfers>,
     pub snapshot_limit: SendLimit,
@@ -114,9 +114,9 @@ where
         let peers = network.connections.peers.clone();
         let call = connection.call(Request::Heartbeat(append(rpc)));
         async move {
-            let answer = append_answer(limit, call).await?;
+            let response = append_answer(limit, call).await?;
             round_trips.record(sent.elapsed());
-            refuse_conflict(&peers, to, append_result(answer, prev, prev)?)
+            refuse_conflict(&peers, to, append_result(response, prev, prev)?)
         }
     }))
 }
@@ -132,14 +132,20 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     let appends = paced(input, network.pacing.clone(), to, network.appends_in_flight_max);
-    let answers = appends.map(move |(Merged { rpc, stands_for_two }, mut room)| {
-        let (prev, last) = (rpc.prev_log_id, rpc.last_log_id());
-        let transfers = (!rpc.entries.is_empty()).then(|| network.transfers.clone());
-        let (peers, sent) = (network.connections.peers.clone(), Instant::now());
-        let pacing =
-            (!rpc.entries.is_empty()).then(|| network.pacing.clone()).inspect(|pacing| pacing.sent(to, sent));
+    let responses = appends.map(move |(Merged { rpc, stands_for_two }, mut room)| {
+        let prev = rpc.prev_log_id;
+        let last = rpc.last_log_id();
+        // Only an append with entries counts in the pacing of the peer, or can make it switch to a snapshot.
+        let has_entries = !rpc.entries.is_empty();
+        let transfers = has_entries.then(|| network.transfers.clone());
+        let pacing = has_entries.then(|| network.pacing.clone());
+        let peers = network.connections.peers.clone();
+        if has_entries {
+            network.pacing.sent(to, Instant::now());
+        }
         let term = rpc.vote.leader_id.term;
         let acknowledged = network.acknowledged.clone();
+        // A peer that has acknowledged `prev` in this term can report a conflict only if it has lost entries.
         let must_match = acknowledged.includes(term, to, prev);
         let is_current = is_current(&rpc);
         let append = append(rpc);
@@ -147,37 +153,36 @@ where
         let room = room.split(bytes.min(READ_BYTES_MAX));
         let call = connection.call(Request::Append(append));
         async move {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 response = call => response.map_err(rpc_error).and_then(answer_in),
                 error = give_up(transfers.as_deref(), &peers, to, index_of(&last)) => Err(error),
             };
             drop(room);
-            let has_succeeded = matches!(answer, Ok(AppendAnswer::Success));
+            let has_succeeded = matches!(response, Ok(AppendAnswer::Success));
             if let Some(pacing) = pacing {
                 pacing.answered(to, is_current && has_succeeded, Instant::now());
             }
             if let Some(last) = last.filter(|_| has_succeeded) {
                 acknowledged.record(term, to, last.index());
             }
-            let answer = answer.and_then(|answer| append_result(answer, prev, last));
-            let answer =
-                answer.and_then(
-                    |result| if must_match { refuse_conflict(&peers, to, result) } else { Ok(result) },
-                );
-            let answer = match transfers {
-                Some(transfers) => check_lag(&transfers, &peers, to, answer),
-                None => answer,
-            };
-            let first = stands_for_two.then(|| match &answer {
+            let mut result = response.and_then(|response| append_result(response, prev, last));
+            if must_match {
+                result = result.and_then(|result| refuse_conflict(&peers, to, result));
+            }
+            if let Some(transfers) = transfers {
+                result = check_lag(&transfers, &peers, to, result);
+            }
+            // openraft expects one result for each of its requests, also for two that were merged into one append.
+            let first = stands_for_two.then(|| match &result {
                 // If the entries were appended, the one before them matches as well.
                 Ok(Ok(_)) => Ok(Ok(prev)),
                 other => other.clone(),
             });
-            stream::iter(first.into_iter().chain([answer]))
+            stream::iter(first.into_iter().chain([result]))
         }
     });
-    Box::pin(answers.buffered(SMALL_APPENDS_MAX).flatten())
+    Box::pin(responses.buffered(SMALL_APPENDS_MAX).flatten())
 }
 
 /// Ends the stream to a peer that is too far behind for the log. openraft then purges the log and sends a snapshot.
@@ -185,16 +190,16 @@ fn check_lag(
     transfers: &Transfers,
     peers: &PeerTable,
     to: NodeId,
-    answer: Rpc<AppendResult<TypeConfig>>,
+    result: Rpc<AppendResult<TypeConfig>>,
 ) -> Rpc<AppendResult<TypeConfig>> {
-    match &answer {
+    match &result {
         Ok(Ok(last)) if transfers.needs_snapshot(index_of(last)) => Err(lag_error(peers, to)),
-        _ => answer,
+        _ => result,
     }
 }
 
-/// Ends once an append has taken too long, or the log is to be purged beyond it. openraft keeps the log while it waits for the answer,
-/// so a follower whose disk hangs would fill the leader's disk.
+/// Returns an error once an append has taken too long, or the log is to be purged beyond it. openraft keeps the log while it waits for the
+/// response, so a follower whose disk hangs would fill the leader's disk.
 async fn give_up(
     transfers: Option<&Transfers>,
     peers: &PeerTable,
@@ -218,13 +223,13 @@ fn lag_error(peers: &PeerTable, to: NodeId) -> RPCError<TypeConfig> {
 }
 
 impl Peer {
-    /// Not the connection for entries, whichever client this is.
+    /// Sends a request over the control connection, even if this is the client for entries.
     fn call_control(&self, request: Request) -> impl Future<Output = Result<Response, CallError>> {
         self.network.connections.get(self.to, &self.addr, Traffic::Control).call(request)
     }
 
     async fn send_snapshot(&self, leader: Vote, snapshot: Snapshot) -> Rpc<Vote> {
-        // An unreachable peer is noticed without opening a new connection each time.
+        // The ping notices an unreachable peer, so that no new connection is opened for each attempt.
         within(Duration::from_millis(PING_MS_MAX), self.call_control(Request::Ping)).await?;
         let Network { connections, transfers, snapshot_limit, .. } = &self.network;
         if !snapshot.has_files() {
@@ -246,10 +251,11 @@ impl Peer {
                 let error = CallError::unexpected(refusal);
                 log::warn!("{}: {error}", connections.peers.name(self.to));
                 transfer.give_up();
-                // The store frees the space of deleted data without a new entry, so no newer snapshot may ever take this one's place.
+                // The store frees the space of deleted data without a new entry, so a newer snapshot may never replace this large one.
                 if snapshot_cost(connections.store.stats().disk_bytes) < snapshot.bytes() {
                     connections.store.release_snapshot();
                 }
+                // The snapshot is released before the pause, which would otherwise keep its files on disk.
                 drop(snapshot);
                 tokio::time::sleep(REFUSED_SNAPSHOT_PAUSE).await;
                 return Err(rpc_error(error));
@@ -275,8 +281,10 @@ impl Peer {
             last: rpc.last_log_id.as_ref().map(log_id),
             leadership_transfer: rpc.leadership_transfer_from.is_some(),
         });
-        // The winner needs the connection for entries next, and dialling takes up to three round trips.
-        drop(self.connection.call(Request::Ping));
+        // The winner needs the connection for entries next, and dialling takes up to three round trips. A ping opens it now. Nobody waits
+        // for its response.
+        let ping = self.connection.call(Request::Ping);
+        drop(ping);
         match within(limit, self.call_control(request)).await? {
             Response::Vote(v) => Ok(VoteResponse::new(raft_vote(v.vote), v.last.map(raft_log_id), v.granted)),
             other => Err(unexpected(other)),

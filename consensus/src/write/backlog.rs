@@ -14,25 +14,25 @@ use crate::api::ProposeError;
 use crate::log_entry::{LogPayload, SharedCommand};
 use crate::raft::log_progress::LogProgress;
 
-/// Each takes up to 400 bytes in openraft. Its command stays in the log.
+/// The limit on entries that are not applied yet. Each takes up to 400 bytes in openraft, while its command stays in the log.
 const UNAPPLIED_ENTRIES_MAX: u64 = 32_768;
-/// openraft's queue has at most one command for each committed entry. Those that were on their way at the limit must fit, too.
+/// The length of openraft's queue, which has at most one command per committed entry. It also fits the entries in flight at the limit.
 pub const APPLY_QUEUE_LENGTH: u64 = 4 * UNAPPLIED_ENTRIES_MAX;
-/// Half of the operations that the queue of the log takes.
+/// The limit on appends that are not synced yet. It is half of the operations that the queue of the log takes.
 const UNSYNCED_APPENDS_MAX: u64 = 2_048;
-/// Time between two looks for room.
+/// A waiting batch checks for room at this interval.
 const ROOM_POLL: Duration = Duration::from_millis(2);
-/// Shorter than the time for which the leader waits for an answer.
-const ANSWER_DELAY_MAX: Duration = Duration::from_secs(5);
+/// A follower delays its response to an append for at most this long, which is less than the leader waits for it.
+const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(5);
 
 pub struct Backlog {
     log: Arc<dyn LogStore<LogPayload>>,
     progress: Arc<LogProgress>,
     applied: watch::Receiver<u64>,
     log_queue_bytes: usize,
-    /// One permit for each byte of the batches that wait. They may take as much as the queue of the log.
+    /// This has one permit for each byte of the waiting batches. They may take as much as the queue of the log.
     waiting: Semaphore,
-    /// Is fair, so batches go on in the order of their arrival.
+    /// This lock is fair, so batches proceed in the order of their arrival.
     turn: Mutex<()>,
 }
 
@@ -50,7 +50,7 @@ impl Backlog {
 
     pub fn log_has_room(&self) -> bool {
         let (appends, bytes) = self.progress.unsynced();
-        // The last quarter is for batches that openraft has got, but not appended yet.
+        // The last quarter is reserved for batches that openraft has received but not appended yet.
         appends < UNSYNCED_APPENDS_MAX && bytes < self.log_queue_bytes / 4 * 3
     }
 
@@ -58,7 +58,10 @@ impl Backlog {
     pub async fn sync_log(&self) -> bool {
         let Some(vote) = self.log.vote().filter(|_| self.log_has_room()) else { return false };
         let (sender, synced) = tokio::sync::oneshot::channel();
-        let done = self.progress.track(0, move |result| drop(sender.send(result)));
+        let done = self.progress.track(0, move |result| {
+            // The caller may have stopped waiting.
+            let _ = sender.send(result);
+        });
         self.log.save_vote(vote, done).is_ok() && matches!(synced.await, Ok(Ok(())))
     }
 
@@ -68,7 +71,7 @@ impl Backlog {
         self.waiting.try_acquire_many(bytes as u32).map_err(|_| ProposeError::Overloaded)
     }
 
-    /// For the leader. Entries without a majority count, too, since they may all be committed at once.
+    /// Waits on the leader until the log and the store have room. Uncommitted entries count too, since they may all be committed at once.
     pub async fn wait_for_room(
         &self,
         batch: &[SharedCommand],
@@ -85,15 +88,15 @@ impl Backlog {
         timeout_at(deadline.into(), room).await.map_err(|_| ProposeError::Overloaded)
     }
 
-    /// For a follower, before it answers an append. The leader sends no more than its window meanwhile. Returns whether the store has
-    /// come close enough to the committed entries.
+    /// Waits on a follower until its store is close enough to the committed entries, and returns whether that happened in time. The
+    /// response to an append waits for this, and the leader sends no more than its window meanwhile.
     pub async fn wait_for_store(&self, committed: u64) -> bool {
         if keeps_up(committed, *self.applied.borrow()) {
             return true;
         }
         let mut applied = self.applied.clone();
         let caught_up = applied.wait_for(|applied| keeps_up(committed, *applied)).map(drop);
-        timeout(ANSWER_DELAY_MAX, caught_up).await.is_ok()
+        timeout(RESPONSE_DELAY_MAX, caught_up).await.is_ok()
     }
 }
 
@@ -113,7 +116,7 @@ mod tests {
         let applied = watch::Sender::new(0);
         let backlog = Backlog::new(log.clone(), progress.clone(), applied.subscribe(), 400);
         let has_room =
-            || backlog.wait_for_room(&[], Instant::now() + ANSWER_DELAY_MAX).now_or_never().is_some();
+            || backlog.wait_for_room(&[], Instant::now() + RESPONSE_DELAY_MAX).now_or_never().is_some();
         for (appends, bytes) in [(1, 300), (UNSYNCED_APPENDS_MAX, 0)] {
             let mut unsynced: Vec<_> = (0..appends).map(|_| progress.track(bytes, drop)).collect();
             assert!(!has_room() && !backlog.log_has_room());
@@ -124,7 +127,7 @@ mod tests {
         let entries = (0..=UNAPPLIED_ENTRIES_MAX).map(|index| (LogId { term: 1, index }, LogPayload::Blank));
         log.append(entries.collect(), Box::new(drop)).expect("they are consecutive");
         assert_eq!(backlog.wait_for_room(&[], Instant::now()).await, Err(ProposeError::Overloaded));
-        let (batch, later) = (vec![SharedCommand::placeholder(); 3], Instant::now() + ANSWER_DELAY_MAX);
+        let (batch, later) = (vec![SharedCommand::placeholder(); 3], Instant::now() + RESPONSE_DELAY_MAX);
         let mut first = Box::pin(backlog.wait_for_room(&batch, later));
         assert_eq!(first.as_mut().now_or_never(), None);
         assert_eq!(backlog.wait_for_room(&batch, later).now_or_never(), Some(Err(ProposeError::Overloaded)));

@@ -99,7 +99,7 @@ impl SpaceAdmission {
             cost.key_delete_bytes =
                 delete_cost(command.inner.payload_bytes() as u64 + deletes * RECORD_OVERHEAD_BYTES);
         }
-        // The store is not asked while there is space to delete all of its keys.
+        // The ranges are measured only if the space would not suffice to delete all keys of the store.
         let ranges = deleted_ranges(&command.inner);
         let all_keys_bytes = delete_cost(self.context.disk_budget.store().record_bytes);
         if !ranges.is_empty() && !self.ledger.fit_deletes(all_keys_bytes) {
@@ -129,7 +129,7 @@ fn deleted_ranges(command: &Command) -> Vec<KeyBounds> {
     txn.operations().filter_map(range).collect()
 }
 
-/// `refusals` has the positions of the commands that are left out, in ascending order.
+/// Passes the admitted commands to `take`, and merges its responses with the refusals. `refusals` is sorted by position.
 async fn take_admitted<C, T, F>(
     mut commands: Vec<C>,
     refusals: &[(usize, Shortage)],
@@ -138,6 +138,8 @@ async fn take_admitted<C, T, F>(
 where
     F: Future<Output = Vec<Result<T, ProposeError>>>,
 {
+    debug_assert!(refusals.is_sorted_by(|a, b| a.0 < b.0), "responses would go to the wrong commands");
+    // The commands are removed from the back, so that the remaining positions stay valid.
     for (position, _) in refusals.iter().rev() {
         commands.remove(*position);
     }

@@ -1,11 +1,11 @@
-//! The way of a batch of writes into the leader's log.
+//! The path of a batch of writes into the leader's log.
 //!
 //! 1. `forward`: a follower sends the batch to the leader.
 //! 2. `disk_space`: the leader refuses the writes for which no majority has space. `space_ledger` keeps the account, and
 //!    `space_reports` asks the voters.
 //! 3. `revision_time`: the leader stamps the batch with its clock.
-//! 4. `propose`: hands it to openraft, and answers each write once it is applied.
-//! 5. `early_ack`: instead of that, for `ack=leader`, answers once the leader's own disk has it. `pending_starts` tells it when
+//! 4. `propose`: the leader hands the batch to openraft, and responds to each write once it is applied.
+//! 5. `early_ack`: for `ack=leader`, the leader instead responds once its own disk has the write. `pending_starts` tells it when
 //!    the write may still be refused.
 //!
 //! Invariant: a write is reported as not applied only if no log can contain it, or if it was refused when it was applied.

@@ -33,7 +33,7 @@ pub struct SpaceLedger {
     pub(super) outdated: Notify,
 }
 
-/// The totals of costs count from the start of the process.
+/// The costs and the reports. The totals of costs count from the start of the process.
 #[derive(Default)]
 struct Account {
     admitted_bytes: u64,
@@ -41,9 +41,9 @@ struct Account {
     settled_bytes: u64,
     /// The part that each voter's measurement includes. A voter is missing until it has applied the entries of earlier terms.
     measured_bytes: BTreeMap<NodeId, u64>,
-    /// The other voters that have responded to the last question.
+    /// The other voters that have responded to the last request for a report.
     reports: BTreeMap<NodeId, SpaceReport>,
-    /// The other voters that have failed to respond to it. A voter is in neither list while its first question is open.
+    /// The other voters that have failed to respond to it. A voter is in neither list while its first request is pending.
     silent: BTreeSet<NodeId>,
     /// The cost of the recent deletes, and when the first of them was admitted.
     deleting: Option<(u64, Instant)>,
@@ -51,7 +51,7 @@ struct Account {
     deleted_from: Option<Revision>,
 }
 
-/// What the leader does with a batch.
+/// The leader's decision about a batch.
 pub enum Admission<'a> {
     Decided(Reservation<'a>),
     /// Newer reports, or a new leader, will soon allow a decision.
@@ -64,7 +64,7 @@ pub enum Admission<'a> {
 pub struct Reservation<'a> {
     ledger: &'a SpaceLedger,
     bytes: u64,
-    /// The positions of the other commands, in ascending order.
+    /// The refused commands, by their positions in ascending order.
     pub refusals: Vec<(usize, Shortage)>,
 }
 
@@ -74,7 +74,7 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// What the voters' space means for the history.
+/// The limits that the voters' space puts on the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistorySpace {
     pub bytes_max: u64,
@@ -121,6 +121,7 @@ impl SpaceLedger {
             total_bytes += cost.value_bytes + cost.key_delete_bytes + cost.range_delete_bytes;
         }
 
+        // A batch that costs nothing and has no refusal needs no reports, so it never waits.
         if total_bytes > 0 || !refusals.is_empty() {
             if voters.count.saturating_sub(account.silent.len()) < majority(voters.count) {
                 self.outdated.notify_one();
@@ -187,7 +188,12 @@ impl SpaceLedger {
 
     /// Notes that a voter has measured its disk after it had applied the writes of this total cost.
     pub(super) fn note_measured(&self, voter: NodeId, total_bytes: u64) {
-        self.account.lock().measured_bytes.insert(voter, total_bytes);
+        let mut account = self.account.lock();
+        debug_assert!(
+            total_bytes <= account.admitted_bytes,
+            "a voter has measured writes that were never admitted"
+        );
+        account.measured_bytes.insert(voter, total_bytes);
     }
 
     pub(super) fn note_report(&self, voter: NodeId, report: SpaceReport) {
@@ -213,7 +219,7 @@ impl SpaceLedger {
         account.silent.retain(|id| voters.contains(id));
     }
 
-    /// The leader comes first, and the others follow in the order of [`Account::reports`].
+    /// Returns the voters that have reported. The leader comes first, and the others follow in the order of [`Account::reports`].
     fn reported(&self, account: &Account, own: DiskPlan) -> Vec<Voter> {
         let others = account.reports.iter().map(|(id, report)| (*id, *report));
         let voter = |(id, report)| Voter { report, in_flight_bytes: account.in_flight_bytes(id) };
@@ -231,7 +237,7 @@ impl SpaceLedger {
     }
 }
 
-/// If the leader lacks the space that a majority has, it is about to free some, or another node is about to take over.
+/// Returns whether the leader's own disk takes a batch. If not, the leader is about to free space, or another node to take over.
 fn fits_on_leader(own: &DiskPlan, in_flight_bytes: u64, value_bytes: u64, total_bytes: u64) -> bool {
     match own.state {
         DiskState::Open => true,

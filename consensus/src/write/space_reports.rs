@@ -27,7 +27,7 @@ const MEASURE_MAX: Duration = Duration::from_millis(300);
 /// A voter gets this many election timeouts for its response, besides [`MEASURE_MAX`]. A slower one is of no use to a majority.
 const RESPONSE_TIMEOUTS_MAX: u32 = 2;
 
-/// Runs for as long as consensus does.
+/// Gathers reports whenever this node leads. It runs for as long as consensus does.
 pub async fn gather_reports(
     context: Arc<Context>,
     log: Arc<dyn LogStore<LogPayload>>,
@@ -45,10 +45,10 @@ pub async fn gather_reports(
     }
 }
 
-/// Each voter has one question at a time, so a silent one delays no other.
+/// Asks all voters again and again. Each has one request pending at a time, so a silent voter delays no other.
 async fn ask_regularly(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLedger) {
     let mut asked = BTreeSet::new();
-    let mut questions = FuturesUnordered::new();
+    let mut requests = FuturesUnordered::new();
     loop {
         let voters = context.other_voters();
         ledger.retain_voters(&voters);
@@ -56,20 +56,20 @@ async fn ask_regularly(context: &Context, log: &dyn LogStore<LogPayload>, ledger
             if id != context.me.id && !context.peers.is_reachable(id) {
                 ledger.note_silent(id);
             } else if asked.insert(id) {
-                questions.push(ask(context, log, ledger, id).map(move |()| id));
+                requests.push(ask(context, log, ledger, id).map(move |()| id));
             }
         }
 
         let mut tick = std::pin::pin!(context.tick(ASK_INTERVAL));
         let mut outdated = std::pin::pin!(ledger.outdated.notified().then(|()| sleep(MEASUREMENT_POLL)));
         loop {
-            let answered = tokio::select! {
+            let responded = tokio::select! {
                 biased;
-                Some(id) = questions.next() => id,
+                Some(id) = requests.next() => id,
                 () = &mut tick => break,
                 () = &mut outdated => break,
             };
-            asked.remove(&answered);
+            asked.remove(&responded);
         }
     }
 }
@@ -122,8 +122,8 @@ pub async fn own_status(context: &Context, measure_after: Option<u64>) -> SpaceS
 }
 
 async fn measure_after_applying(context: &Context, index: u64) {
-    // An error means that consensus has stopped.
-    drop(context.applied.clone().wait_for(|applied| *applied >= index).await);
+    // An error means that consensus has stopped, so there is nothing left to wait for.
+    let _ = context.applied.clone().wait_for(|applied| *applied >= index).await;
     let disk = &context.disk_budget;
     let generation = disk.generation();
     while disk.generation() == generation && disk.wake_watcher() {
