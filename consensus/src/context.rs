@@ -40,10 +40,10 @@ pub struct Context {
     pub cleaned_revision: AtomicU64,
     pub log_progress: Arc<LogProgress>,
     pub pacing: Arc<Pacing>,
-    /// Index of the last applied entry, published once its effect is readable.
+    /// The index of the last applied entry. It is published once the effect of the entry is readable.
     pub applied: watch::Receiver<u64>,
     pub leadership: watch::Sender<Arc<Leadership>>,
-    /// Notified when the leader, this node's role or vote, or the membership changes.
+    /// This is notified when the leader, this node's role or vote, or the membership changes.
     pub roles_changed: watch::Sender<()>,
     /// The last term in which this node began to transfer leadership, and when.
     pub last_transfer: Mutex<Option<(u64, Instant)>>,
@@ -54,9 +54,9 @@ pub struct Context {
     /// This node is about to stop.
     pub is_leaving: AtomicBool,
     pub network_fault: NetworkFault,
-    /// For how long this node has looked for a leader with a majority; zero while it has one.
+    /// How long this node has looked for a leader with a majority, or zero while it has one.
     pub leaderless: watch::Sender<Duration>,
-    /// Why consensus stopped for good.
+    /// The reason why consensus has stopped for good.
     pub fatal: watch::Sender<Option<String>>,
     pub dismissed: watch::Sender<Option<ShutdownReason>>,
     pub runtime: tokio::runtime::Handle,
@@ -65,7 +65,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// Ends at the next multiple of `interval`. So all regular checks wake the thread together: waking costs more than they do.
+    /// Sleeps until the next multiple of `interval`. All regular checks thus wake the thread together: waking costs more than they do.
     pub fn tick(&self, interval: Duration) -> Sleep {
         let elapsed = self.started.elapsed();
         let beyond = Duration::from_nanos((elapsed.as_nanos() % interval.as_nanos()) as u64);
@@ -88,7 +88,7 @@ impl Context {
         !self.has_stopped() && self.dismissed.borrow().is_none()
     }
 
-    /// The effective membership, which may not be committed yet.
+    /// Returns the effective membership, which may not be committed yet.
     pub fn membership(&self) -> Arc<StoredMembership> {
         self.raft.server_metrics().borrow_watched().membership_config.clone()
     }
@@ -116,12 +116,12 @@ impl Context {
         self.peers.site(id)
     }
 
-    /// The known sites of all members, including those that are down.
+    /// Returns the known sites of all members, including those that are down.
     pub fn sites(&self) -> Vec<SiteClaim> {
         self.membership().nodes().filter_map(|(id, _)| self.site_of(*id)).collect()
     }
 
-    /// A member whose site is not known has the default rank.
+    /// Returns the rank of a member. A member whose site is not known has the default rank.
     pub fn rank(&self, id: NodeId) -> Rank {
         self.site_of(id).map(|claim| claim.site).unwrap_or_default().rank()
     }
@@ -130,13 +130,13 @@ impl Context {
         self.site.site.rank()
     }
 
-    /// The membership in the applied state. Exact, while openraft's metrics may lag behind.
+    /// Returns the membership in the applied state. It is exact, whereas openraft's metrics may lag behind.
     pub fn applied_membership(&self) -> Result<Membership, String> {
         let (_, bytes) = self.store.applied().membership.ok_or("there is no membership yet")?;
         decode_membership(&bytes).map_err(|e| e.to_string())
     }
 
-    /// Whether the node will certainly never be a member again. One that is only unknown here may be new, and even lead.
+    /// Returns whether a node will certainly never be a member again. A node that is only unknown here may be new, and may even lead.
     pub fn was_removed(&self, id: NodeId) -> bool {
         // An id is used at once or never: see `MembershipChanges::retire_id`. So if a later one is a member, it is too late.
         let is_past = |membership: Membership| {
@@ -146,7 +146,7 @@ impl Context {
         self.membership().get_node(&id).is_none() && self.applied_membership().is_ok_and(is_past)
     }
 
-    /// The other members, and the nodes that claim to be members.
+    /// Returns the other members, and the nodes that claim to be members.
     pub fn known_peers(&self, membership: &StoredMembership) -> BTreeSet<NodeId> {
         let claimed = self.peers.claims().into_iter().map(|claim| claim.id);
         let claimed = claimed.filter(|id| !self.was_removed(*id));
@@ -154,7 +154,7 @@ impl Context {
         members.chain(claimed).filter(|id| *id != self.me.id).collect()
     }
 
-    /// `None` when the node is not a member.
+    /// Returns the Raft address of a node, or `None` if it is not a member.
     pub fn raft_addr(&self, id: NodeId) -> Option<String> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -165,7 +165,7 @@ impl Context {
         self.connections.get(leader.id, &leader.addr.raft, Traffic::Control)
     }
 
-    /// Calls a peer at any address known of it. `None` when it does not answer in time.
+    /// Calls a peer at any of its known addresses. Returns `None` if it does not respond in time.
     pub async fn call_peer(&self, id: NodeId, request: Request, limit_ms: u64) -> Option<Response> {
         let addr = self.raft_addr(id).unwrap_or_default();
         let call = self.connections.get(id, &addr, Traffic::Control).call(request);
@@ -173,7 +173,7 @@ impl Context {
     }
 }
 
-/// Why a node may no longer take part in its cluster.
+/// The reason why a node may no longer take part in its cluster.
 #[derive(Debug, Clone)]
 pub struct ShutdownReason {
     pub reason: String,

@@ -23,12 +23,12 @@ use crate::write::space_ledger::{HistorySpace, SpaceLedger};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Compactions by age during one retention time: one a minute by default.
+/// The number of compactions by age during one retention time. By default, that is one a minute.
 const STEPS_PER_RETENTION: u32 = 60;
-/// Lets reads and watches that began before a compaction finish.
+/// The cleanup waits this long, so that the reads and watches that began before a compaction can finish.
 const CLEANUP_DELAY: Duration = Duration::from_secs(3);
 
-/// Runs for as long as consensus does.
+/// Proposes compactions whenever this node leads. It runs for as long as consensus does.
 pub async fn compact_history(
     context: Arc<Context>,
     proposer: Arc<Proposer>,
@@ -55,7 +55,7 @@ pub async fn compact_history(
             continue;
         };
         let revision = by_settings.max(by_space);
-        // The revisions of a standby are those of its source.
+        // A standby cannot add an empty revision, because its revisions are those of its source.
         let revision = match context.store.follow().phase() {
             Phase::None => revision,
             _ => revision.min(span.current),
@@ -85,7 +85,7 @@ fn compaction(revision: Revision, span: HistorySpan, cluster_version: u32) -> Co
     }
 }
 
-/// Runs for as long as consensus does.
+/// Removes the compacted history from this node. It runs for as long as consensus does.
 pub async fn clean_history(context: Arc<Context>) {
     let mut seen = 0;
     loop {
@@ -113,23 +113,26 @@ async fn blocking<T: Send + 'static>(
 ) -> Option<T> {
     let store = context.store.clone();
     let done = spawn_blocking(move || work(&store.history(true)?)).await.ok()?;
-    done.inspect_err(|error| log::warn!("cannot compact the history: {error} (retrying)")).ok()
+    if let Err(error) = &done {
+        log::warn!("cannot compact the history: {error} (retrying)");
+    }
+    done.ok()
 }
 
-/// What the history may keep at one moment.
+/// The limits on the history at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Limits {
     /// Earlier revisions are too old.
     expired: Revision,
     /// This many revisions are kept whatever their age.
     revisions_min: u64,
-    /// This size wins over both.
+    /// The limit on the size, which overrides both fields above.
     readable_bytes_max: u64,
     space: HistorySpace,
 }
 
 impl Limits {
-    /// `expired` was current a retention time ago. `by_client`: a client compacts regularly.
+    /// `expired` is the revision that was current one retention time ago. `by_client` says that a client compacts regularly.
     fn new(options: HistoryOptions, expired: Revision, space: HistorySpace, by_client: bool) -> Self {
         // The other half of the size is for compacted history that waits for its cleanup.
         let (expired, readable_bytes_max) =
@@ -162,13 +165,13 @@ impl Limits {
 
 fn by_size(history: &History<'_>, bytes_max: u64) -> Result<Revision, ReadFailure> {
     match history.bytes_from(history.span().oldest)? > bytes_max {
-        // A fifth more than necessary, so that this does not repeat at each check.
+        // A fifth more than necessary is discarded, so that this does not repeat at each check.
         true => history.revision_leaving(bytes_max / 5 * 4),
         false => Ok(0),
     }
 }
 
-/// When this process saw which revision.
+/// The times at which this process saw the revisions.
 #[derive(Default)]
 struct Ages {
     /// Only the first one may be older than the retention.

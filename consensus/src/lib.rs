@@ -1,5 +1,5 @@
-//! Consensus of a VaultDB cluster: openraft with its log, state machine and network, and everything around it, such as fresh
-//! reads, membership and repair. Knows nothing of actix.
+//! The consensus of a VaultDB cluster: openraft with its log, state machine and network, and everything around it, such as fresh reads,
+//! membership and repair. This crate does not depend on actix.
 //!
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.

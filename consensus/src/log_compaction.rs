@@ -15,15 +15,15 @@ use crate::options::RaftOptions;
 use crate::raft::type_config::{index_of, TypeConfig};
 use crate::snapshot::transfers::Transfers;
 
-/// The log grows little meanwhile, compared with what is kept.
+/// The log is checked at this interval. It grows little meanwhile, compared with what is kept.
 const CHECK_INTERVAL_MS: u64 = 200;
 /// While a member catches up, the log may grow by as many bytes as the snapshot has, and at least by this many times what it
 /// keeps otherwise. With less, the member might need one snapshot after the other.
 const CATCH_UP_FACTOR: u64 = 4;
-/// A snapshot is sent while the log grows by this part of these bytes. The rest is for the time until the member has caught up.
+/// A snapshot must be sent while the log uses this fraction of that allowance. The rest lasts until the member has caught up.
 const TRANSFER_DIVISOR: u64 = 2;
-/// A snapshot keeps files that the store has since removed. It gives them up once it is larger than the store by this part, and by at
-/// least this much.
+/// A snapshot keeps files that the store has since removed. It gives them up once it is larger than the store by this fraction, and by at
+/// least [`SURPLUS_BYTES_MIN`].
 const SURPLUS_DIVISOR: u64 = 8;
 const SURPLUS_BYTES_MIN: u64 = 64 << 20;
 
@@ -32,13 +32,13 @@ const SURPLUS_BYTES_MIN: u64 = 64 << 20;
 struct Bounds {
     snapshot: u64,
     purged: u64,
-    /// First entry to keep by the number of entries.
+    /// The first entry to keep by the limit on the number of entries.
     by_count: u64,
-    /// First entry to keep by their bytes.
+    /// The first entry to keep by the limit on their size.
     by_bytes: u64,
     /// The last entries of members that are catching up and need the next ones.
     awaited: Vec<u64>,
-    /// Entries before this one are not kept for them.
+    /// Entries before this one are not kept for those members.
     awaited_from: u64,
     /// The last purge that was requested, unless this node leads.
     requested: Option<u64>,
@@ -59,7 +59,7 @@ impl Bounds {
     }
 }
 
-/// `store_bytes` is 0 for a store in memory.
+/// Returns whether a snapshot is much larger than the store. `store_bytes` is 0 for a store in memory.
 fn wastes_space(snapshot_bytes: u64, store_bytes: u64) -> bool {
     store_bytes > 0 && snapshot_bytes > store_bytes + SURPLUS_BYTES_MIN.max(store_bytes / SURPLUS_DIVISOR)
 }
@@ -74,10 +74,11 @@ pub async fn compact_log(
     loop {
         context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         let metrics = context.raft.metrics().borrow_watched().clone();
-        let (snapshot, applied) = (index_of(&metrics.snapshot), index_of(&metrics.last_applied));
+        let snapshot = index_of(&metrics.snapshot);
+        let applied = index_of(&metrics.last_applied);
         let since_snapshot = log.bytes_after(snapshot);
         let current = context.store.current_snapshot();
-        // A new node may not support the version before the last rise.
+        // A rise of the cluster version needs a new snapshot, because a new node may not support the earlier version.
         let version = context.store.applied().version;
         let is_outdated = current.as_ref().is_some_and(|current| current.meta().applied.version < version);
         let unsaved_bytes = since_snapshot.saturating_sub(log.bytes_after(applied));
@@ -86,8 +87,8 @@ pub async fn compact_log(
         let to_keep_bytes = options.snapshot_bytes_to_keep.min(disk.log_bytes);
         let lacks_files =
             transfers.need_files() && current.as_ref().is_some_and(|current| !current.has_files());
-        let (snapshot_bytes, store_bytes) =
-            (current.map_or(0, |current| current.bytes()), context.store.stats().disk_bytes);
+        let snapshot_bytes = current.map_or(0, |current| current.bytes());
+        let store_bytes = context.store.stats().disk_bytes;
         let is_wasteful = wastes_space(snapshot_bytes, store_bytes) || !disk.has_room_for_copy;
         if is_wasteful && !transfers.need_files() {
             context.store.release_snapshot();
@@ -97,8 +98,8 @@ pub async fn compact_log(
             transfers.forget_interrupted();
         }
         if is_outdated || lacks_files || unsaved_bytes >= since_last_bytes {
-            // Ignored while one is being built. An error means that consensus has stopped, which is reported elsewhere.
-            drop(context.raft.trigger().snapshot().await);
+            // openraft ignores this while it builds a snapshot. An error means that consensus has stopped, which is reported elsewhere.
+            let _ = context.raft.trigger().snapshot().await;
         }
         let catch_up_bytes =
             snapshot_bytes.max(store_bytes).max(to_keep_bytes.saturating_mul(CATCH_UP_FACTOR));
@@ -116,14 +117,14 @@ pub async fn compact_log(
             requested: (!context.is_leader()).then_some(requested),
         };
         if let Some(upto) = bounds.purge_upto() {
-            drop(context.raft.trigger().purge_log(upto).await);
+            let _ = context.raft.trigger().purge_log(upto).await;
             requested = requested.max(upto.min(snapshot));
             transfers.announce_purge(requested);
         }
     }
 }
 
-/// The last entries of receivers of snapshots, and of members that are reachable and lag.
+/// Returns the last entries of the receivers of snapshots, and of the members that are reachable.
 fn awaited(
     context: &Context,
     transfers: &Transfers,

@@ -81,19 +81,19 @@ const SHUTDOWN_MS_MAX: u64 = 2_000;
 pub struct ConsensusConfig {
     pub node: NodeOptions,
     pub me: Member,
-    /// This node created the cluster: without a log it begins one, with itself or all `founders` as voters.
+    /// This node has created the cluster. Without a log it begins one, with itself or all initial voters (`founders`) as voters.
     pub bootstrap: bool,
-    /// The first voters of a cluster that several nodes formed together, this one included; otherwise empty.
+    /// The initial voters of a cluster that several nodes formed together, including this one. Otherwise the list is empty.
     pub founders: Vec<InitialVoter>,
     /// This node has just begun the cluster that it proposed: it starts the first election at once.
     pub founding: bool,
     pub listener: Box<dyn Accept>,
     pub dialler: Arc<dyn Dial>,
-    /// With them, all connections between nodes use TLS.
+    /// If these are set, all connections between nodes use TLS.
     pub certificates: Option<Certificates>,
-    /// Takes their place in a node that runs in etcd's place.
+    /// A node in etcd mode uses this instead of `certificates`.
     pub peer_certificate: Option<PeerCertificate>,
-    /// If they were opened earlier, with the same directory and options.
+    /// The stores, if they were already opened with the same directory and options.
     pub stores: Option<Stores>,
 }
 
@@ -119,17 +119,22 @@ pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), 
             .build()
         {
             Ok(runtime) => runtime,
-            // The receiver waits for exactly one result; the same holds below.
-            Err(e) => return drop(started.send(Err(StartError::Thread(e)))),
+            Err(e) => {
+                // The receiver waits for exactly one result, so neither this send nor those below can fail.
+                let _ = started.send(Err(StartError::Thread(e)));
+                return;
+            }
         };
         runtime.block_on(async move {
             match start_node(config, stores).await {
                 Ok(running) => {
-                    drop(started.send(Ok(running)));
+                    let _ = started.send(Ok(running));
                     // An error means that every handle was dropped.
-                    drop(stopping.wait_for(|stop| *stop).await);
+                    let _ = stopping.wait_for(|stop| *stop).await;
                 }
-                Err(e) => drop(started.send(Err(e))),
+                Err(e) => {
+                    let _ = started.send(Err(e));
+                }
             }
         });
         runtime.shutdown_timeout(Duration::from_millis(SHUTDOWN_MS_MAX));
@@ -164,8 +169,9 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         config.node.log.queue_bytes_max,
     );
     let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), backlog, started));
-    let is_founder = config.bootstrap && config.founders.is_empty();
-    let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), is_founder));
+    let has_started_alone = config.bootstrap && config.founders.is_empty();
+    let standing =
+        Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), has_started_alone));
     let changes = Arc::new(MembershipChanges {
         context: context.clone(),
         rules: config.node.raft.autopilot,
@@ -282,12 +288,14 @@ async fn start_raft(
     log: LogAdapter,
 ) -> Result<Context, StartError> {
     let raft_config = raft_config(config)?;
-    let (me, runtime) = (config.me.clone(), tokio::runtime::Handle::current());
+    let me = config.me.clone();
+    let runtime = tokio::runtime::Handle::current();
     let Stores { log: log_store, store } = stores;
     let machine =
         StateMachineAdapter::new(log_store.clone(), store.clone(), stages.clone(), transfers.clone());
     let applied = machine.applied.subscribe();
-    let (faults, dialler) = (PeerFaults::new(config.node.faults.clone()), config.dialler.clone());
+    let faults = PeerFaults::new(config.node.faults.clone());
+    let dialler = config.dialler.clone();
     let link = match config.peer_certificate.clone() {
         Some(certificate) => Link::OfOperator(certificate),
         None => Link::new(config.certificates.as_ref(), member_name(&me.cluster_id, me.id))?,
@@ -340,18 +348,18 @@ async fn start_raft(
     })
 }
 
-/// Does nothing unless this node is a founder with an empty log.
+/// Writes the first membership, if this node is an initial voter with an empty log.
 async fn begin_cluster(config: &ConsensusConfig, raft: &Raft) -> Result<(), String> {
     if config.bootstrap && !raft.is_initialized().await.map_err(|e| e.to_string())? {
-        // The same on each founder, so that all of their logs begin with the same entry.
-        let founders = config.me.founders_or_self(&config.founders).into_iter();
-        let voters = founders.map(|f| (f.id, PeerNode::voter(f.name, f.addr)));
+        // The list is the same on each initial voter, so that all of their logs begin with the same entry.
+        let initial_voters = config.me.founders_or_self(&config.founders).into_iter();
+        let voters = initial_voters.map(|voter| (voter.id, PeerNode::voter(voter.name, voter.addr)));
         raft.initialize(voters.collect::<BTreeMap<_, _>>()).await.map_err(|e| e.to_string())?;
     }
     Ok(())
 }
 
-/// Injected faults select peers by name.
+/// Tells the injected faults the names of the peers, by which they select them.
 fn name_peers(faults: &PeerFaults, raft: Raft) {
     faults.set_names(move |id| {
         let metrics = raft.server_metrics();
@@ -387,7 +395,7 @@ fn raft_config(config: &ConsensusConfig) -> Result<Arc<Config>, StartError> {
     raft.validate().map(Arc::new).map_err(|e| StartError::Raft(e.to_string()))
 }
 
-/// openraft reads the log when it starts, so that damage may be found only then.
+/// Classifies a failed start of openraft. It reads the log when it starts, so damage may be found only then.
 fn start_error(data_dir: Option<&Path>, store: &StateMachine, reason: &str) -> StartError {
     let (Some(dir), Some(damage)) = (data_dir, store.damage()) else {
         return StartError::Raft(reason.to_owned());

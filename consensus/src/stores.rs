@@ -18,7 +18,7 @@ use crate::migration;
 use crate::options::NodeOptions;
 use crate::repair::history_check::fork_at;
 
-/// A vote for it raises the term, and helps no candidate.
+/// No node has this id. A vote for it raises the term, and helps no candidate.
 const NOBODY: NodeId = 0;
 
 /// The open log and state machine of a node. Opening them takes time, because the log's files are replayed.
@@ -42,7 +42,7 @@ pub enum StartError {
     LogMissing(PathBuf),
     #[error("cannot move the log to {}: {}", .0.display(), .1)]
     LogPlace(PathBuf, std::io::Error),
-    /// Found after the stores were opened; they may still be open.
+    /// The damage was found after the stores were opened. They may still be open.
     #[error("{0}")]
     Corrupt(String),
     #[error(transparent)]
@@ -61,17 +61,18 @@ impl Stores {
             let log: Arc<dyn LogStore<LogPayload>> = Arc::new(MemLog::new());
             return Ok(Stores { log, store: Arc::new(StateMachine::in_memory(store)) });
         };
-        let new_place = log.place.clone().filter(|place| !is_log_in(dir, place));
+        let new_location = log.place.clone().filter(|location| !is_log_in(dir, location));
         let wal = wal_dir(dir);
         if !has_files(&wal) {
             return Err(StartError::LogMissing(wal));
         }
         let owner = identity::FILE.load::<Identity>(dir)?.map(|identity| identity.instance);
         let log = LogOptions { owner, ..log };
-        if let Some(place) = new_place {
-            // This compares the log with its end mark, which does not move with it.
-            drop(open_on_disk(dir, log.clone(), store.clone())?);
-            move_log(dir, &place).map_err(|error| StartError::LogPlace(place, error))?;
+        if let Some(location) = new_location {
+            // Opening compares the log with its end mark, which does not move with it. The log must be closed again for the move.
+            let checked = open_on_disk(dir, log.clone(), store.clone())?;
+            drop(checked);
+            move_log(dir, &location).map_err(|error| StartError::LogPlace(location, error))?;
         }
         let (log, store) = open_on_disk(dir, log, store)?;
         Self::over(Arc::new(log), Arc::new(store))
@@ -87,19 +88,19 @@ impl Stores {
     }
 }
 
-/// Whether the directory exists and is not empty. The owner of a log that has moved does not count.
+/// Returns whether the directory exists and is not empty. The file that names the owner of a moved log does not count.
 pub(crate) fn has_files(dir: &Path) -> bool {
     std::fs::read_dir(dir).is_ok_and(|files| files.flatten().any(|file| file.file_name() != OWNER.name))
 }
 
-/// Changes no file if a newer release wrote one of them.
+/// Opens the log and the state. It changes no file if a newer release wrote one of them.
 pub(crate) fn open_on_disk(
     data_dir: &Path,
     log: LogOptions,
     store: StoreOptions,
 ) -> Result<(DiskLog<LogPayload>, StateMachine), StorageError> {
     migration::finish(data_dir, &wal_dir(data_dir), &log, &store)?;
-    // Before the log, since the cluster version tells whether this release knows the formats of the rest.
+    // The state is checked before the log, since its cluster version tells whether this release knows the other formats.
     let applied = StateFiles::new(data_dir, &store).check_formats()?;
     let log = DiskLog::open(&wal_dir(data_dir), log)?;
     // Opening a state that was set back would remove the snapshot from which it can be repaired.
@@ -107,7 +108,7 @@ pub(crate) fn open_on_disk(
     Ok((log, StateMachine::open(data_dir, store)?))
 }
 
-/// The log is purged only up to what the state has durably, so a state that ends before has lost data.
+/// Checks that the state reaches the log. The log is purged only up to the durable state, so a state that ends earlier has lost data.
 fn check_reach(log: &dyn LogStore<LogPayload>, applied: Option<LogId>) -> Result<(), StorageError> {
     let purged = log.bounds().purged;
     if applied < purged {

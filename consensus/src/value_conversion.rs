@@ -9,7 +9,7 @@ use vaultdb_kv::{DiskPlan, DutyCycle};
 use crate::context::Context;
 use crate::tasks::spawn_blocking;
 
-/// There can be new work when the cluster version has risen, or a snapshot was installed.
+/// The store is checked at this interval, because a new cluster version or an installed snapshot can bring new work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The pause has a limit because steps that compact take seconds, but delay no entry.
@@ -17,7 +17,7 @@ const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 9, pause_max: Duration::
 /// A converted value takes its space twice until the next compaction. That must not make the node refuse writes.
 const ROOM_BYTES_MIN: u64 = 256 << 20;
 
-/// Runs for as long as consensus does.
+/// Converts values in the background, for as long as consensus runs.
 pub async fn convert_values(context: Arc<Context>) {
     loop {
         context.tick(CHECK_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! From a data directory to running consensus. Damaged data are healed first.
+//! Starts consensus from a data directory. Damaged data are healed first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::{migration, Consensus, ConsensusConfig};
 const HEALINGS_MAX: u32 = 5;
 const SPACE_RETRY: Duration = Duration::from_secs(1);
 
-/// Waits for as long as it takes to get disk space, and to join or form a cluster.
+/// Starts the node. It waits for as long as it takes to get disk space, and to join or form a cluster.
 pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
     let consensus = start_with_space(&options).await?;
     let known = options.known_peers();
@@ -77,7 +77,7 @@ async fn start_healed(options: &BootOptions) -> Result<Consensus, BootError> {
         claim_log(dir, options.node.log.place.as_deref())
             .map_err(|error| BootError::Failed(format!("cannot use the log: {error}")))?;
         migration::begin(dir)?;
-        // The running node replaces this file.
+        // This file is checked now, because the running node replaces it.
         Members::load(dir)?;
     }
     let mut need = None;

@@ -36,20 +36,20 @@ const MANUAL: &str =
 #[derive(Debug, Clone)]
 pub(super) struct Need {
     pub reason: String,
-    /// What the node keeps if a member gives it a state. `None` if it must be rebuilt under a new id.
+    /// What the node keeps if a member gives it a state. This is `None` if the node must be rebuilt under a new id.
     pub kept: Option<(Identity, IntactLog)>,
     /// The node's state or its snapshot is intact, and may heal others.
     pub has_state: bool,
 }
 
-/// What a node can do by itself.
+/// The outcome of a node's attempt to heal itself.
 pub(super) enum Healed {
     FoundNothing,
     Repaired,
     Needs(Box<Need>),
 }
 
-/// `suspected` is why the data did not open.
+/// Verifies the data directory, and repairs what needs no other node. `suspected` is the reason why the data did not open.
 pub(super) async fn heal(options: &BootOptions, suspected: Damage) -> Result<Healed, BootError> {
     let Some(dir) = options.node.data_dir.clone() else { return Err(BootError::Fatal(suspected.reason)) };
     let node = options.node.clone();
@@ -106,7 +106,7 @@ pub(super) fn settle(dir: &Path, repair: Option<Repair>) -> Result<(), StorageEr
     Journal::settle(dir, repair)
 }
 
-/// Returns what was replaced, and from where.
+/// Repairs the directory from `source`. Returns which data were replaced, and from where.
 fn repair(
     dir: &Path,
     node: &NodeOptions,
@@ -164,7 +164,9 @@ pub(super) async fn fetch_snapshot(
         if let Some(fork) = find_fork(&stage, &snapshot, log)? {
             return Journal::note_damage(&dir, fork);
         }
-        drop((snapshot, stage));
+        // The stage must be closed before its snapshot is moved.
+        drop(snapshot);
+        drop(stage);
         StateFiles::new(&dir, &node.store).take_snapshots_of(&dir.join(STAGE))?;
         failpoint::reach("repair-step");
         Journal::note_fetched(&dir, reason, donor)
@@ -172,13 +174,13 @@ pub(super) async fn fetch_snapshot(
     Ok(Ok(spawn_blocking(adopt).await??))
 }
 
-/// The stage keeps what an interrupted transfer has received, and nothing else.
+/// Opens the staging directory. It keeps what an interrupted transfer has received, and nothing else.
 fn open_stage(dir: &Path, node: &NodeOptions) -> Result<StateMachine, StorageError> {
     StateFiles::new(&dir.join(STAGE), &node.store).remove_state()?;
     StateMachine::open(&dir.join(STAGE), node.store.clone())
 }
 
-/// The donor has verified its offer. So the damaged tables are worth less than the room for it.
+/// Removes damaged data until the snapshot fits. The donor has verified its offer, so those data are worth less than their space.
 fn make_room(dir: &Path, node: &NodeOptions, stage: &StateMachine, bytes: u64) -> Result<(), StorageError> {
     let lacks_room = || stage.free_bytes().map(|free| free < Some(snapshot_cost(bytes)));
     if lacks_room()? {

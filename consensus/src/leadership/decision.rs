@@ -18,7 +18,7 @@ pub struct Voter {
     pub rank: Rank,
     /// The last index up to which it has the leader's log.
     pub matched: u64,
-    /// `None` unless it has reported recently.
+    /// This is `None` unless the voter has reported recently.
     pub health: Option<Health>,
 }
 
@@ -64,7 +64,7 @@ pub struct Transfer {
     pub to: NodeId,
 }
 
-/// Why a leader steps down, the most urgent first.
+/// The reasons why a leader steps down, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     Unfit(Fault),
@@ -107,7 +107,7 @@ pub fn decide(facts: &Facts) -> Decision {
     Decision::Probe(probes)
 }
 
-/// The voters that have all committed entries, the most promising first. This order counts if none says that it is fit.
+/// Returns the voters that have all committed entries, the most promising first. This order counts if none says that it is fit.
 pub fn successors(voters: &[Voter], committed: u64) -> Vec<Voter> {
     // If no voter has all committed entries, those with the longest log count as up to date.
     let needed = voters.iter().map(|voter| voter.matched).max().unwrap_or(0).min(committed);

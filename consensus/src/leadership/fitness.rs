@@ -10,7 +10,7 @@ use vaultdb_kv::DiskState;
 use crate::context::Context;
 use crate::write::backlog::Backlog;
 
-/// A log that has stood still for this many election timeouts hangs.
+/// A log counts as hung once it has stood still for this many election timeouts.
 const HUNG_TIMEOUTS: u32 = 16;
 
 /// What a leader asks of its successor.
@@ -21,7 +21,7 @@ pub enum Demand {
     Working,
 }
 
-/// Why a node should not lead, the most urgent first.
+/// The reasons why a node should not lead, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     Stopping,
@@ -45,7 +45,7 @@ impl Fault {
     }
 }
 
-/// A node without any is fit to lead. `due` is an index that it should have applied by now.
+/// Returns the faults of this node. Without any, it is fit to lead. `due` is an index that it should have applied by now.
 pub fn faults(context: &Context, due: u64) -> Vec<Fault> {
     let health = context.health();
     // A node with corrupt data exits, so that its next start repairs them.
@@ -81,12 +81,12 @@ pub async fn examine(context: &Context, backlog: &Backlog, due: u64, demand: Dem
     let find_fault = || faults(context, due).into_iter().find(|fault| !tolerated.contains(fault));
     if find_fault() == Some(Fault::ApplyStalled) {
         // The entries, or the news of their commit, may be on their way.
-        drop(timeout(sync_limit / 2, context.applied.clone().wait_for(|applied| *applied >= due)).await);
+        let _ = timeout(sync_limit / 2, context.applied.clone().wait_for(|applied| *applied >= due)).await;
     }
     if let Some(fault) = find_fault() {
         return Err(fault);
     }
-    // An idle log shows no stall, and a leader with a stalled log may send no entries.
+    // The log is tested with a sync: an idle log shows no stall, and a leader with a stalled log may send no entries.
     let syncs = !is_log_hung(context) && timeout(sync_limit, backlog.sync_log()).await == Ok(true);
     syncs.then_some(()).ok_or(Fault::LogStalled)
 }

@@ -32,10 +32,11 @@ const APPLY_CHECKS_MAX: u32 = 4;
 const PROBATION: Duration = Duration::from_secs(2);
 /// Committing has stalled after this many checks without progress.
 const COMMIT_CHECKS_MAX: u32 = 4;
-/// The same once a probe has found no fault. The link may be full, and then each probe pushes heartbeats off it.
+/// This limit applies instead once a probe has found no fault. The link may be full, and each probe then crowds out heartbeats.
 const COMMIT_CHECKS_AFTER_PASS_MAX: u32 = 16;
 
-/// Runs for as long as consensus does. `priority_delay` is how long a voter of higher rank must have been fit to lead.
+/// Watches each term in which this node leads, for as long as consensus runs. `priority_delay` is how long a voter of higher rank must have
+/// been fit to lead.
 pub async fn monitor_leadership(context: Arc<Context>, priority_delay: Duration) {
     let mut backoff = Backoff::new(context.own_rank(), priority_delay, context.timing.election_timeout_max());
     let mut changes = context.leadership.subscribe();
@@ -44,14 +45,16 @@ pub async fn monitor_leadership(context: Arc<Context>, priority_delay: Duration)
     loop {
         let leadership = changes.borrow_and_update().clone();
         if let Some(leader) = &leadership.leader {
-            if let Some(previous) = last_leader.replace(leader.id) {
+            if let Some(previous) = last_leader {
                 backoff.note_move(
                     context.rank(previous),
                     context.rank(leader.id),
-                    std::mem::take(&mut has_resigned),
+                    has_resigned,
                     Instant::now(),
                 );
+                has_resigned = false;
             }
+            last_leader = Some(leader.id);
         }
         let mut monitor = Monitor { term: leadership.term, ..Monitor::default() };
         tokio::select! {
@@ -121,9 +124,12 @@ impl Monitor {
                 Decision::Transfer(transfer) => self.step_down(context, transfer).await,
                 // Only a check starts probes. Otherwise the end of each would start the next at once.
                 Decision::Probe(due) if is_check => {
-                    for probe in due.into_iter().filter(|probe| running.insert(*probe)) {
-                        outcomes
-                            .push(self.start(context, probe, &reasons).map(move |outcome| (probe, outcome)));
+                    for probe in due {
+                        let is_new = running.insert(probe);
+                        if is_new {
+                            let started = self.start(context, probe, &reasons);
+                            outcomes.push(started.map(move |outcome| (probe, outcome)));
+                        }
                     }
                 }
                 Decision::Probe(_) | Decision::Stay => {}
@@ -154,12 +160,12 @@ impl Monitor {
         self.paused_checks = count(self.paused_checks, is_paused(context));
     }
 
-    /// For how long this node has led.
+    /// Returns how long this node has led.
     fn age(&self) -> Duration {
         CHECK_INTERVAL * self.checks
     }
 
-    /// Why this leader seeks a successor.
+    /// Returns the reasons why this leader seeks a successor.
     fn reasons(&self, context: &Context) -> Vec<Reason> {
         // Under load, a leader always trails its commits. It only has to make progress.
         let is_overdue = self.checks_without_apply >= APPLY_CHECKS_MAX;
@@ -216,7 +222,7 @@ impl Monitor {
         }
     }
 
-    /// Notes the outcome of a probe. Returns the transfer for which it speaks.
+    /// Notes the outcome of a probe. Returns the transfer that it calls for, if any.
     fn conclude(&mut self, context: &Context, backoff: &Backoff, outcome: Outcome) -> Option<Transfer> {
         match outcome {
             Outcome::LargeMessages { have_passed, replacement } => {
@@ -232,7 +238,7 @@ impl Monitor {
                 let fit = self.fit_voters(context, responses);
                 self.probation.choose(context.own_rank(), &fit, asked, |reason| match reason {
                     Reason::Outranked => backoff.priority_delay(Instant::now()),
-                    // This one is urgent: writes stop once the queue of the log is full.
+                    // A stalled log is urgent, because writes stop once its queue is full.
                     Reason::Unfit(Fault::LogStalled) => context.timing.vote_pause(),
                     _ => PROBATION,
                 })
@@ -240,7 +246,7 @@ impl Monitor {
         }
     }
 
-    /// Logs why the others have declined.
+    /// Returns the voters that have accepted an offer, and logs why the others have declined.
     fn fit_voters(
         &mut self,
         context: &Context,
@@ -281,6 +287,6 @@ impl Monitor {
         }
         self.has_resigned = reason != Reason::Outranked;
         // An error means that consensus has stopped, which ends this task.
-        drop(begin_transfer(context, to).await);
+        let _ = begin_transfer(context, to).await;
     }
 }

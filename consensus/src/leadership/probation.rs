@@ -19,14 +19,16 @@ pub struct Probation {
 }
 
 impl Probation {
-    /// Takes all reasons for which the leader seeks a successor now.
+    /// Records all reasons for which the leader now seeks a successor, and since when each has lasted.
     pub fn note_reasons(&mut self, reasons: &[Reason], now: Duration) {
         let since = |reason: &Reason| (*reason, *self.reason_since.get(reason).unwrap_or(&now));
         self.reason_since = reasons.iter().map(since).collect();
     }
 
-    /// `fit` are the voters that have accepted the offer made at `asked`. The best of them is chosen once it has been fit for the
-    /// `length` that a reason needs. The others are not, even if they have waited longer: leadership would move twice.
+    /// Chooses a successor from `fit`, the voters that have accepted the offer made at `asked`.
+    ///
+    /// The best of them is chosen once it has been fit for the `length` that a reason needs. The others are never chosen, even if they have
+    /// waited longer, because leadership would then move twice.
     pub fn choose(
         &mut self,
         own: Rank,

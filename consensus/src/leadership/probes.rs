@@ -44,7 +44,7 @@ pub(super) enum Outcome {
     Offer { asked: Duration, responses: Vec<(NodeId, Option<Response>)> },
 }
 
-/// Asks the voters whose rank is `above` a given one, or all. `asked` is passed on to the outcome.
+/// Offers leadership to the voters whose rank is `above` a given one, or to all. `asked` is passed on to the outcome.
 pub(super) async fn offer_leadership(
     context: &Context,
     above: Option<Rank>,
@@ -61,10 +61,10 @@ pub(super) async fn offer_leadership(
 pub(super) async fn test_large_messages(context: &Context) -> Outcome {
     let committed = || context.raft.metrics().borrow_watched().local_committed;
     let stalled_at = committed();
-    let pass = || majority_passes(context, |id| answers_large_probe(context, id));
+    let pass = || majority_passes(context, |id| passes_large_probe(context, id));
     let have_passed = pass().await || pass().await;
     // If not even pings arrive, the others elect a leader by themselves.
-    let are_lost = !have_passed && majority_passes(context, |id| answers_ping(context, id)).await;
+    let are_lost = !have_passed && majority_passes(context, |id| passes_ping(context, id)).await;
     let is_impaired = (are_lost || failpoint::is_on("resignation-untested")) && committed() == stalled_at;
     let replacement = if is_impaired { find_replacement(context).await } else { None };
     Outcome::LargeMessages { have_passed, replacement }
@@ -82,7 +82,7 @@ pub(super) async fn test_storage(context: &Context) -> Outcome {
     }
 }
 
-/// Sends nothing to followers that call anyway.
+/// Tests whether the followers can call this leader. It sends nothing to followers that call anyway.
 pub(super) async fn test_calls(context: &Context, calls: BTreeMap<NodeId, u64>) -> Outcome {
     let is_impaired = most_cannot_call(context, &calls).await
         && most_cannot_call(context, &calls).await
@@ -105,7 +105,7 @@ async fn most_cannot_call(context: &Context, calls: &BTreeMap<NodeId, u64>) -> b
     failed.iter().filter(|has_failed| **has_failed).count() >= majority(calls.len())
 }
 
-/// The best successor whose storage works, and whose large messages reach a majority without this node.
+/// Returns the best successor whose storage works, and whose large messages reach a majority without this node.
 async fn find_replacement(context: &Context) -> Option<NodeId> {
     let limit_ms = context.timing.election_timeout_ms_max * REPLACE_TIMEOUTS_MAX;
     let (voters, committed) = voters_in_contact(context);
@@ -121,11 +121,11 @@ async fn find_replacement(context: &Context) -> Option<NodeId> {
 pub async fn call_back(context: &Context, caller: NodeId) -> Response {
     let leads = || context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller);
     let is_from_leader = leads();
-    let answer = context.call_peer(caller, Request::Ping, context.timing.election_timeout_ms_max).await;
+    let response = context.call_peer(caller, Request::Ping, context.timing.election_timeout_ms_max).await;
     if is_from_leader {
-        context.network_fault.note_call_of_leader(answer.is_none() && leads(), Instant::now());
+        context.network_fault.note_call_of_leader(response.is_none() && leads(), Instant::now());
     }
-    match answer {
+    match response {
         Some(_) => Response::Done,
         None if is_from_leader => Response::Refused("it cannot call the leader".into()),
         None => Response::CALLER_UNREACHABLE,
@@ -138,7 +138,7 @@ pub async fn can_replace(context: &Context, backlog: &Backlog, leader: NodeId) -
     if !failpoint::is_on("resignation-untested") {
         examine(context, backlog, committed, Demand::Working).await.map_err(Fault::describe)?;
     }
-    let passes = |id| async move { id != leader && answers_large_probe(context, id).await };
+    let passes = |id| async move { id != leader && passes_large_probe(context, id).await };
     majority_passes(context, passes).await.then_some(()).ok_or("it does not reach a majority")
 }
 
@@ -155,16 +155,16 @@ pub async fn can_lead(context: &Context, backlog: &Backlog, offer: Offer) -> Res
     let is_suspect = context.network_fault.has_ever_resigned();
     let reaches = |id| async move {
         if is_suspect {
-            reaches_this_node(context, id).await && answers_large_probe(context, id).await
+            reaches_this_node(context, id).await && passes_large_probe(context, id).await
         } else {
-            answers_ping(context, id).await
+            passes_ping(context, id).await
         }
     };
     let can_win = failpoint::is_on("priority-without-majority") || majority_passes(context, reaches).await;
     can_win.then_some(()).ok_or("it does not reach a majority")
 }
 
-/// Whether this node and the voters that pass the test are a majority.
+/// Returns whether this node and the voters that pass the test are a majority.
 async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl Fn(NodeId) -> F) -> bool {
     let me = context.me.id;
     let membership = context.membership();
@@ -184,21 +184,21 @@ async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl
     true
 }
 
-/// A peer of release 0.7.0 tests only its leader, so it always passes.
+/// Returns whether a peer can call this node. A peer of release 0.7.0 tests only its leader, so it always passes.
 async fn reaches_this_node(context: &Context, peer: NodeId) -> bool {
     context.call_peer(peer, Request::CallBack, context.timing.election_timeout_ms_max).await
         == Some(Response::Done)
 }
 
-async fn answers_ping(context: &Context, peer: NodeId) -> bool {
+async fn passes_ping(context: &Context, peer: NodeId) -> bool {
     context.call_peer(peer, Request::Ping, context.timing.election_timeout_ms_min).await.is_some()
 }
 
-/// The probe has a connection of its own: a packet that never arrives blocks all that follow it.
-async fn answers_large_probe(context: &Context, peer: NodeId) -> bool {
+/// Sends a large probe over a connection of its own, because a packet that never arrives blocks all that follow it.
+async fn passes_large_probe(context: &Context, peer: NodeId) -> bool {
     let began = Instant::now();
-    // Only the time counts. If the ping runs out of it, the probe gets the most.
-    answers_ping(context, peer).await;
+    // Only the duration of the ping matters. If the ping times out, the probe gets the longest limit.
+    passes_ping(context, peer).await;
     let limit = LARGE_PROBE_MIN + began.elapsed() * ROUND_TRIPS_MAX;
     let connection = context.connections.open(peer, &context.raft_addr(peer).unwrap_or_default(), limit);
     answer_within(limit, connection.call(Request::Probe(Bytes::from_static(&PADDING)))).await.is_ok()

@@ -19,13 +19,13 @@ use crate::options::ScrubOptions;
 use crate::snapshot::rate_limit::RateLimit;
 use crate::tasks::spawn_blocking;
 
-/// Longest wait before the first verification, in milliseconds.
+/// The longest wait before the first verification.
 const FIRST_SCRUB_MS_MAX: u64 = 60_000;
 /// How long a node with a damaged log waits for the commit of its last entries, in steps of [`STOP_CHECK`].
 const COMMIT_CHECKS_MAX: u32 = 40;
-/// How often a waiting verification checks whether the node is stopping.
+/// A waiting verification checks at this interval whether the node is stopping.
 const STOP_CHECK: Duration = Duration::from_millis(50);
-/// Unused time, for example while waiting for a lock, that a verification may make up for by reading faster.
+/// A verification may make up for this much lost time, such as a wait for a lock, by reading faster.
 const CREDIT_MAX: Duration = Duration::from_secs(1);
 
 /// The condition of this node's data, except for a corruption that the store knows.
@@ -50,7 +50,7 @@ impl Integrity {
         status
     }
 
-    /// `reason`: the corruption because of which the node is being rebuilt.
+    /// Notes that the node is being rebuilt. `reason` describes the corruption.
     pub fn begin_rebuild(&self, reason: String) {
         let mut status = self.0.lock();
         status.errors += 1;
@@ -65,7 +65,7 @@ impl Integrity {
 pub struct Scrubber {
     pub context: Arc<Context>,
     pub log: Arc<dyn LogStore<LogPayload>>,
-    /// `None` when everything is in memory.
+    /// This is `None` if everything is in memory.
     pub data_dir: Option<PathBuf>,
     pub integrity: Arc<Integrity>,
     pub disk: Arc<DiskBudget>,
@@ -76,7 +76,7 @@ impl Scrubber {
         let scrubber = Arc::new(self);
         let integrity = &scrubber.integrity;
         let mut wait_ms = scrubber.staggered(options.interval_ms.min(FIRST_SCRUB_MS_MAX));
-        let mut next_ms = None;
+        let mut is_first = true;
         while wait_ms > 0 {
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             let plan = scrubber.disk.plan();
@@ -91,7 +91,8 @@ impl Scrubber {
             match spawn_blocking(move || running.verify_all(&mut pace)).await {
                 Ok(Ok(true)) => {
                     let mut status = integrity.0.lock();
-                    (status.last_scrub_ms, status.failed_scrub) = (Some(unix_ms()), None);
+                    status.last_scrub_ms = Some(unix_ms());
+                    status.failed_scrub = None;
                 }
                 Ok(Ok(false) | Err(StorageError::AwaitingSnapshot)) => {
                     wait_ms = options.interval_ms.min(FIRST_SCRUB_MS_MAX);
@@ -109,9 +110,9 @@ impl Scrubber {
                 }
                 Err(e) => log::warn!("data verification was aborted: {e}"),
             }
-            wait_ms = next_ms
-                .replace(options.interval_ms)
-                .unwrap_or_else(|| scrubber.staggered(options.interval_ms));
+            // One staggered interval shifts the members against each other. The later ones keep that distance.
+            wait_ms = if is_first { scrubber.staggered(options.interval_ms) } else { options.interval_ms };
+            is_first = false;
         }
     }
 
@@ -122,7 +123,7 @@ impl Scrubber {
         wait_ms - wait_ms / 2 * before as u64 / ids.len().max(1) as u64
     }
 
-    /// Returns false if it was interrupted.
+    /// Verifies the identity, the log and the store. Returns `false` if it was interrupted.
     fn verify_all(&self, pace: &mut Pace) -> Result<bool, StorageError> {
         let store = &self.context.store;
         let scrubbed = self.verify_identity().and_then(|()| self.verify_log(pace));
@@ -132,7 +133,8 @@ impl Scrubber {
         Ok(scrubbed? && store.scrub(&mut |bytes| pace.read(bytes))?)
     }
 
-    /// What a damaged log has lost is still in memory. If it reaches a new segment and the state, the next start needs no other node.
+    /// Verifies the log. What a damaged log has lost is still in memory. It is saved to a new segment and to the state, so that the next
+    /// start needs no other node.
     fn verify_log(&self, pace: &mut Pace) -> Result<bool, StorageError> {
         let scrubbed = self.log.scrub(&mut |bytes| pace.read(bytes));
         if scrubbed.as_ref().is_err_and(StorageError::is_damage)
@@ -143,14 +145,15 @@ impl Scrubber {
             for _ in (0..COMMIT_CHECKS_MAX).take_while(|_| store.applied().log_id < last) {
                 std::thread::sleep(STOP_CHECK);
             }
-            // After a failure, the next start fetches the state.
-            drop(store.flush());
+            // If the flush fails, the next start fetches the state.
+            let _ = store.flush();
         }
         scrubbed
     }
 
     fn verify_identity(&self) -> Result<(), StorageError> {
-        let (Some(dir), me) = (&self.data_dir, &self.context.me) else { return Ok(()) };
+        let Some(dir) = &self.data_dir else { return Ok(()) };
+        let me = &self.context.me;
         let corrupt = |reason: String| Err(StorageError::Corrupt { what: "identity.json".into(), reason });
         let found = match Identity::load(dir, &me.name) {
             Ok(found) => found.and_then(|found| found.member(me.addr.clone())),
@@ -175,8 +178,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// Called after each read; waits until the next one is allowed. Returns false once the node is stopping, or
-    /// needs the disk space.
+    /// Counts a read, and waits until the next one is allowed. Returns `false` once the node is stopping, or needs the disk space.
     fn read(&mut self, bytes: u64) -> bool {
         self.integrity.0.lock().scrubbed_bytes += bytes;
         let due = self.limit.reserve(bytes, Instant::now()).end;

@@ -13,7 +13,8 @@ use vaultdb_storage::{StateMachine, StorageError};
 const FREED_CHECKS_MAX: u32 = 20;
 const FREED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Blocks. `bytes` are still to be received. `may_vacate_for` returns the last index of the snapshot while the invariant holds.
+/// Frees space for the `bytes` that are still to be received, and blocks meanwhile. `may_vacate_for` returns the last index of the snapshot
+/// while the invariant holds.
 pub fn make_room(
     store: &StateMachine,
     disk: &DiskBudget,
@@ -58,7 +59,7 @@ fn free_up(
         // Leadership often moves among nearly full disks, and the next leader may still have the log. So the first offer is refused.
         SnapshotRoom::InPlaceOfState if is_first_offer => Ok(missing),
         SnapshotRoom::InPlaceOfState => {
-            // This question comes last, because another leader may have sent the missing entries meanwhile.
+            // This check comes last, because another leader may have sent the missing entries meanwhile.
             let Some(index) = may_vacate_for() else { return Ok(missing) };
             log::warn!("the snapshot does not fit beside the outdated data of this node: removing that");
             store.vacate(index);

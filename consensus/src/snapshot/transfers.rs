@@ -18,7 +18,7 @@ const KEPT_MS_MAX: u64 = 60_000;
 const LINGERS_MS: u64 = 2_000;
 /// How long a snapshot keeps its files on a nearly full disk after a peer has needed them: until openraft tries the peer again.
 const FILES_KEPT: Duration = Duration::from_secs(5);
-/// Time between two log lines about the progress of one transfer.
+/// The time between two log lines about the progress of one transfer.
 const LOG_INTERVAL_MS: u64 = 10_000;
 
 /// All transfers of this node, one for each peer and direction.
@@ -30,7 +30,7 @@ pub struct Transfers {
     totals: Mutex<TransferTotals>,
     /// The log is purged up to this index as soon as no append needs it.
     purge_upto: AtomicU64,
-    /// When a snapshot could not be sent because it had no files.
+    /// The last time at which a snapshot could not be sent because it had no files.
     files_missed: Mutex<Option<Instant>>,
 }
 
@@ -40,16 +40,16 @@ pub struct Progress {
     pub direction: TransferDirection,
     pub bytes_total: u64,
     snapshot_id: String,
-    /// Index of the last entry in the snapshot.
+    /// The index of the last entry in the snapshot.
     index: u64,
     bytes_done: AtomicU64,
-    /// Sent by an earlier transfer.
+    /// The bytes that an earlier transfer has sent.
     bytes_resumed: AtomicU64,
-    /// To be sent by now, whatever the limit of the rate is.
+    /// The bytes that must be sent by now, whatever the rate limit is.
     bytes_due: AtomicU64,
     exceeds_limit: AtomicBool,
     began: Instant,
-    /// Time of the last log line, counted from the beginning.
+    /// The time of the last log line, counted from the beginning.
     logged_ms: AtomicU64,
 }
 
@@ -57,7 +57,7 @@ struct Sent {
     peer: NodeId,
     index: u64,
     until: Instant,
-    /// `None` if the transfer completed.
+    /// This is `None` if the transfer has completed.
     snapshot: Option<Snapshot>,
 }
 
@@ -65,7 +65,7 @@ struct Sent {
 pub struct Transfer {
     all: Arc<Transfers>,
     pub progress: Arc<Progress>,
-    /// Of a transfer to a peer.
+    /// The snapshot, if this node is the sender.
     snapshot: Option<Snapshot>,
     is_complete: bool,
 }
@@ -75,7 +75,7 @@ impl Progress {
         self.bytes_done.load(Ordering::Relaxed)
     }
 
-    /// Whether to send without regard to the limit of the rate: the log after the snapshot would be purged before the end.
+    /// Returns whether to ignore the rate limit, because the log after the snapshot would be purged before the transfer ends.
     pub fn is_late(&self) -> bool {
         let is_late = self.bytes_done() < self.bytes_due.load(Ordering::Relaxed);
         if is_late && !self.exceeds_limit.swap(true, Ordering::Relaxed) {
@@ -136,7 +136,7 @@ impl Transfers {
         *self.files_missed.lock() = Some(Instant::now());
     }
 
-    /// Whether a peer waits for a snapshot with files, however full the disk is.
+    /// Returns whether a peer waits for a snapshot with files. It must then have them, however full the disk is.
     pub fn need_files(&self) -> bool {
         self.files_missed.lock().is_some_and(|at| at.elapsed() < FILES_KEPT)
     }
@@ -149,8 +149,8 @@ impl Transfers {
         *self.totals.lock()
     }
 
-    /// The newest snapshot whose transfer was interrupted and may continue: the log, which is purged up to `purged`,
-    /// still has every entry after it.
+    /// Returns the newest snapshot whose transfer was interrupted and may continue. For that, the log, which is purged up to `purged`, must
+    /// still have every entry after the snapshot.
     pub fn interrupted(&self, purged: u64) -> Option<Snapshot> {
         let sent = self.recently_sent();
         let usable = sent.iter().filter(|sent| sent.index >= purged && sent.snapshot.is_some());
@@ -163,7 +163,7 @@ impl Transfers {
         self.sent.lock().retain(is_complete);
     }
 
-    /// Indexes of snapshots whose receivers will soon need the log entries after them.
+    /// Returns the indexes of the snapshots whose receivers will soon need the log entries after them.
     pub fn awaited(&self) -> Vec<u64> {
         let mut indexes: Vec<u64> = self.recently_sent().iter().map(|sent| sent.index).collect();
         let active = self.active.lock();
@@ -178,13 +178,13 @@ impl Transfers {
         self.purge_upto.fetch_max(upto, Ordering::Relaxed);
     }
 
-    /// Whether a peer with the log up to `last` needs entries that are about to be purged.
+    /// Returns whether a peer with the log up to `last` needs entries that are about to be purged.
     pub fn needs_snapshot(&self, last: u64) -> bool {
         last < self.purge_upto.load(Ordering::Relaxed)
     }
 
-    /// Makes each transfer progress at least as fast as the log uses up `log_bytes_max` after the snapshot. `log_bytes`: how much
-    /// of that is used after an index.
+    /// Makes each transfer progress at least as fast as the log uses up `log_bytes_max` after the snapshot. `log_bytes` returns how much of
+    /// that is used after an index.
     pub fn keep_pace(&self, log_bytes: impl Fn(u64) -> u64, log_bytes_max: u64) {
         for progress in self.active() {
             let due = u128::from(progress.bytes_total) * u128::from(log_bytes(progress.index));
@@ -209,7 +209,7 @@ impl Transfers {
 }
 
 impl Transfer {
-    /// The receiver has these bytes from an earlier transfer.
+    /// Notes that the receiver has these bytes from an earlier transfer.
     pub fn resume(&self, bytes: u64) {
         let Progress { name, bytes_total, snapshot_id, .. } = &*self.progress;
         self.progress.bytes_done.store(bytes, Ordering::Relaxed);
@@ -233,13 +233,13 @@ impl Transfer {
         }
     }
 
-    /// The receiver does not take this snapshot, so the next attempt offers the newest one.
+    /// Ends a transfer that the receiver does not take, so that the next attempt offers the newest snapshot.
     pub fn give_up(mut self) {
         self.snapshot = None;
         self.all.sent.lock().retain(|sent| sent.peer != self.progress.peer);
     }
 
-    /// The receiver has installed the snapshot.
+    /// Notes that the receiver has installed the snapshot.
     pub fn complete(mut self) {
         self.is_complete = true;
         let Progress { peer, name, snapshot_id, index, direction, .. } = &*self.progress;

@@ -24,7 +24,7 @@ use crate::log_entry::{self, LogPayload, SharedCommand};
 use crate::site::{Rank, SiteClaim};
 
 pub const SNAPSHOT_CHUNK_BYTES: usize = 512 * 1024;
-/// Chunks of a snapshot in flight: enough that neither end waits for the other's disk.
+/// The number of a snapshot's chunks in flight. It is enough that neither end waits for the other's disk.
 pub const SNAPSHOT_CHUNKS_MAX: usize = 4;
 
 /// Frames are collected up to about this many bytes for one write.
@@ -35,7 +35,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 const WRITE_MS_MAX: u64 = 5_000;
 
 const ID_BYTES: usize = 8;
-/// Items of one list in a message. The longest has as many entries as `append_entries_max` allows.
+/// The limit on the items of one list in a message. The longest list has as many entries as `append_entries_max` allows.
 const ITEMS_MAX: usize = 65_536;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,7 +119,7 @@ pub struct KeepAliveRequest {
 pub enum KeepAliveResponse {
     Alive(LeaseTime),
     Ended,
-    /// The answer depends on a log entry that is not committed yet.
+    /// The response depends on a log entry that is not committed yet.
     AskAgain,
 }
 
@@ -127,7 +127,7 @@ pub enum KeepAliveResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
     pub health: Health,
-    /// Only sent when needed. Without it, a status fits into a small packet, which passes wherever heartbeats do.
+    /// The gossip is sent only when needed. Without it, a status fits into a small packet, which passes wherever heartbeats do.
     pub gossip: Option<Gossip>,
 }
 
@@ -159,7 +159,7 @@ pub struct Gossip {
 /// What a voter must match to take over from a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// The voter needs a higher one, unless this is [`Offer::ANY_RANK`].
+    /// The voter needs a higher rank, unless this is [`Offer::ANY_RANK`].
     pub rank: Rank,
     /// A recent commit index of the leader.
     pub committed: u64,
@@ -192,7 +192,7 @@ pub enum Request {
         commands: Vec<SharedCommand>,
         deadline_ms: u64,
     },
-    /// Like `Propose`, but each command is answered once it is durable in the leader's log.
+    /// Like `Propose`, but the leader responds to each command once it is durable in the leader's log.
     Accept {
         #[serde(deserialize_with = "decode_writes")]
         commands: Vec<SharedCommand>,
@@ -210,13 +210,13 @@ pub enum Request {
         order: MemberOrder,
         deadline_ms: u64,
     },
-    /// Offers a snapshot; answered with `Response::SnapshotResume`.
+    /// Offers a snapshot. The response is `Response::SnapshotResume`.
     SnapshotBegin(SnapshotBegin),
     SnapshotChunk(SnapshotChunk),
     SnapshotEnd,
     /// The addresses that the caller knows, its own included.
     Announce(#[serde(deserialize_with = "decode_items")] Vec<Claim>),
-    /// Whether the caller is still a member.
+    /// Asks whether the caller is still a member.
     GetMembership,
     /// The state hashes of the caller.
     ExchangeCheckpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
@@ -226,19 +226,19 @@ pub enum Request {
     GetAbility,
     /// The sites that the caller knows.
     ExchangeSites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
-    /// Answered with `Done`, or with `Refused` and the reason.
+    /// Offers leadership. The response is `Done`, or `Refused` with the reason.
     CanLead(Offer),
     /// An operator has chosen the receiver as the leader of this term, whatever its priority.
     HoldLeadership {
         term: u64,
     },
-    /// Answered with a read index that holds once the voters of the view confirm its term.
+    /// Asks for a read index that holds once the voters of the view confirm its term.
     CommitIndex(ReaderView),
     /// What a member has told the receiver about itself.
     GetIp(NodeId),
-    /// Answered with `SnapshotOffer`.
+    /// Asks for the receiver's snapshot. The response is `SnapshotOffer`.
     GetSnapshot,
-    /// Of the snapshot that was offered on this connection.
+    /// Asks for a chunk of the snapshot that was offered on this connection.
     GetChunk {
         file: usize,
         offset: u64,
@@ -248,11 +248,11 @@ pub enum Request {
     /// The receiver pings the caller. If the ping fails, its leader gets `Refused`, and any other caller
     /// [`Response::CALLER_UNREACHABLE`].
     CallBack,
-    /// Answered with `Done` if the receiver's storage works, and its large messages reach a majority without the caller.
+    /// The response is `Done` if the receiver's storage works, and its large messages reach a majority without the caller.
     CanReplace,
     GetAlarms,
     GetReport(String),
-    /// Answered with `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
+    /// The response is `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
     CheckCertificates,
     /// This call replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those are refused, and stay only because the
     /// position of a variant is its code.
@@ -264,7 +264,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// The node whose vote this is. Only that node may send it.
+    /// Returns the node whose vote the request carries. Only that node may send it.
     pub fn voter(&self) -> Option<NodeId> {
         match self {
             Request::Append(append) | Request::Heartbeat(append) => Some(append.vote.node_id),
@@ -280,7 +280,7 @@ fn decode_items<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D)
     decode::list::<ITEMS_MAX, _, _>(deserializer)
 }
 
-/// Others only forward what clients write.
+/// Decodes forwarded commands. Other nodes may forward only what clients write.
 fn decode_writes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<SharedCommand>, D::Error> {
     let commands: Vec<SharedCommand> = decode_items(deserializer)?;
     match commands.iter().all(|command| command.inner.is_client_write()) {
@@ -300,14 +300,14 @@ fn decode_chunk<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     Done,
-    /// Not done, with the reason. The request had no effect that its sender relies on.
+    /// The request was refused for this reason. It had no effect that its sender relies on.
     Refused(String),
     Append(AppendAnswer),
     Vote(VoteAnswer),
-    /// Index up to which the state must be applied before the read.
+    /// The index up to which the state must be applied before the read.
     ReadIndex(u64),
     Confirmed {
-        /// Time since the voter last accepted an append of that term's leader, in microseconds.
+        /// The time since the voter last accepted an append of that term's leader, in microseconds.
         heard_us_ago: Option<u64>,
     },
     Propose(#[serde(deserialize_with = "decode_items")] Vec<Result<Committed, ProposeError>>),
@@ -315,7 +315,7 @@ pub enum Response {
     Join(Result<JoinReply, AdminError>),
     MoveLeader(Result<String, AdminError>),
     ChangeMember(Result<MemberReply, AdminError>),
-    /// Bytes of each file of the snapshot that need not be sent again.
+    /// For each file of the snapshot, the number of bytes that need not be sent again.
     SnapshotResume(#[serde(deserialize_with = "decode_items")] Vec<u64>),
     /// The receiver's vote after it installed the snapshot.
     Snapshot(#[serde(deserialize_with = "votes::decode")] Vote),
