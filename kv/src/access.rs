@@ -1,6 +1,6 @@
 //! Access tokens, what requests need, and whether their sender has it.
 //!
-//! Invariant: a token's secret exists only in the answer that creates it. Everything stored has its hash.
+//! Invariant: a token's secret exists only in the response that creates it. Everything stored has its hash.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,21 +18,21 @@ use crate::member::{check_node_name, decode_node_name, NodeId};
 use crate::sha256::Sha256;
 use crate::users::{Account, Rights};
 
-/// How a token begins, so that people and scanners recognise one that leaked.
+/// Every token begins with this prefix, so that people and scanners recognise one that has leaked.
 pub(crate) const TOKEN_PREFIX: &str = "vdb_";
 
 pub type TokenHash = [u8; 32];
 
-/// Part of the replicated state.
+/// An access token, as the replicated state has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Has the form of a node name.
+    /// The name has the form of a node name.
     #[serde(deserialize_with = "decode_node_name")]
     pub name: String,
-    /// SHA-256 of the text that clients send.
+    /// The SHA-256 of the text that clients send.
     pub hash: TokenHash,
     pub grants: Grants,
-    /// Unix time; `None` if it never expires.
+    /// The Unix time of the expiry, or `None` if the token never expires.
     pub expires_ms: Option<u64>,
 }
 
@@ -60,17 +60,17 @@ impl Token {
 /// What a token allows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Grants {
-    /// Prefixes of the keys that may be read. The empty prefix is that of all keys.
+    /// The prefixes of the keys that may be read. The empty prefix covers all keys.
     #[serde(deserialize_with = "decode_prefixes")]
     pub read: Vec<String>,
-    /// Prefixes of the keys that may be written and read.
+    /// The prefixes of the keys that may be written and read.
     #[serde(deserialize_with = "decode_prefixes")]
     pub write: Vec<String>,
-    /// Members, leadership, backups, metrics, events and faults.
+    /// This allows access to members, leadership, backups, metrics, events and faults.
     pub operator: bool,
-    /// Everything, tokens included.
+    /// This allows everything, including the management of tokens.
     pub admin: bool,
-    /// Adding one's own node to the cluster.
+    /// This allows adding one's own node to the cluster.
     pub join: bool,
 }
 
@@ -80,7 +80,8 @@ fn decode_prefixes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<
 }
 
 fn check_prefixes(name: &'static str, prefixes: &[String]) -> Result<(), BadInput> {
-    let (count, bytes) = (prefixes.len(), prefixes.iter().map(String::len).sum::<usize>());
+    let count = prefixes.len();
+    let bytes = prefixes.iter().map(String::len).sum::<usize>();
     if count <= GRANT_PREFIXES_MAX && bytes <= GRANT_PREFIX_BYTES_MAX {
         return Ok(());
     }
@@ -91,23 +92,23 @@ fn check_prefixes(name: &'static str, prefixes: &[String]) -> Result<(), BadInpu
 /// What a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// Any valid token.
+    /// Any valid token meets this need.
     Identity,
     ReadKey(&'a Key),
     ReadRange(&'a KeyBounds),
     WriteKey(&'a Key),
     WriteRange(&'a KeyBounds),
-    /// Any grant to write.
+    /// Any grant to write meets this need.
     NewLease,
-    /// Renewing or revoking the lease of this owner.
+    /// The request renews or revokes a lease of this owner.
     LeaseOf(Option<&'a str>),
     Operator,
     Admin,
     Join,
-    /// Nodes that have credentials know it. Whoever gets hold of a credential must not learn it.
+    /// The request reads the cluster secret. Nodes with credentials already know it, and whoever steals a credential must not learn it.
     ClusterSecret,
     Compact,
-    /// Reading the leases of all owners.
+    /// The request reads the leases of all owners.
     ListLeases,
 }
 
@@ -147,9 +148,10 @@ impl fmt::Display for Need<'_> {
     }
 }
 
-/// Why a prefix with a `*` is probably a mistake.
+/// Returns a warning if a prefix contains a `*`, which is probably a mistake.
 pub fn pattern_warning(prefix: &str) -> Option<String> {
-    let (prefix, meant) = (prefix.escape_debug(), prefix.split_once('*')?.0.escape_debug());
+    let meant = prefix.split_once('*')?.0.escape_debug();
+    let prefix = prefix.escape_debug();
     Some(format!(
         "\"{prefix}\" is a prefix, not a pattern, so its * matches only a *; \"{meant}\" covers all keys with that prefix"
     ))
@@ -180,7 +182,7 @@ impl Grants {
     }
 }
 
-/// Whether all keys within the bounds have the prefix.
+/// Returns whether all keys within the bounds have the prefix.
 fn covers(prefix: &[u8], bounds: &KeyBounds) -> bool {
     bounds.lower.starts_with(prefix)
         && successor(prefix).is_none_or(|end| bounds.upper.as_ref().is_some_and(|upper| *upper <= end))
@@ -189,17 +191,17 @@ fn covers(prefix: &[u8], bounds: &KeyBounds) -> bool {
 /// What the client certificates of the operator's authorities may do. Each allows more than the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClientCertGrants {
-    /// What the user with their common name may do.
+    /// A certificate may do what the user with its common name may do.
     User,
-    /// All keys, leases and compaction, whatever their names are.
+    /// A certificate may use all keys, leases and compaction, whatever its name is.
     All,
-    /// Also what a token with [`Grants::operator`] may do.
+    /// A certificate may also do what a token with [`Grants::operator`] may do.
     Operator,
-    /// Everything, as in an etcd without users.
+    /// A certificate may do everything, as in an etcd without users.
     Admin,
 }
 
-/// Who sends a request.
+/// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Principal {
     Token(Arc<Token>),
@@ -226,7 +228,7 @@ impl Principal {
         }
     }
 
-    /// The owner of the leases that it creates. Only those who may use all leases have none.
+    /// Returns the owner of the leases that it creates. Only those who may use all leases have none.
     pub fn lease_owner(&self) -> Option<String> {
         match self {
             Principal::Token(token) => Some(token.name.clone()),
@@ -235,12 +237,12 @@ impl Principal {
         }
     }
 
-    /// Whether its access depends on the replicated state.
+    /// Returns whether its access depends on the replicated state.
     pub fn can_be_revoked(&self) -> bool {
         matches!(self, Principal::Token(_) | Principal::User(_) | Principal::Anyone)
     }
 
-    /// Whether it may go on with what it was allowed as `before`.
+    /// Returns whether it may continue what it was allowed to do as `before`.
     pub fn continues(&self, before: &Principal) -> bool {
         match (self, before) {
             (Principal::User(now), Principal::User(before)) => now.continues(before),
@@ -250,7 +252,7 @@ impl Principal {
         }
     }
 
-    /// Equal for all who share a rate limit. Nodes have none.
+    /// Returns a key that is equal for all who share a rate limit. Nodes have none.
     pub fn rate_key(&self) -> Option<TokenHash> {
         match self {
             Principal::Token(token) => Some(token.hash),
@@ -331,7 +333,7 @@ fn roles_allow(account: &Account, need: &Need<'_>) -> bool {
     }
 }
 
-/// For the audit log.
+/// The audit log shows a principal in this form.
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -346,7 +348,7 @@ impl fmt::Display for Principal {
     }
 }
 
-/// The text of a token with this secret.
+/// Returns the text of a token with this secret.
 pub fn token_text(secret: &[u8; 32]) -> String {
     format!("{TOKEN_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(secret))
 }

@@ -1,5 +1,5 @@
-//! Who has asked for a write. The log carries that, so rights are decided by the state to which the write is applied (ADR 51), and
-//! the history can name the author of each revision (ADR 53).
+//! Identifies who has asked for a write. The log carries the author, so rights are decided by the state to which the write is applied (ADR
+//! 51), and the history can name the author of each revision (ADR 53).
 //!
 //! Invariant: no write takes effect after the entry that took the right to it away.
 
@@ -12,7 +12,7 @@ use crate::lease::Lease;
 use crate::member::NodeMode;
 use crate::tokens::Tokens;
 
-/// A certificate can have a name of any length.
+/// Names are cut to this length, because a certificate can have a name of any length.
 const NAME_CHARS_MAX: usize = 256;
 
 /// The encoding is positional: add variants at the end.
@@ -25,7 +25,7 @@ pub enum Author {
         name: String,
         /// The revision of the users at which the port has checked the request.
         checked_at: u64,
-        /// Whether its node runs in etcd's place, where leases have no owners.
+        /// This is set if the user's node runs in etcd mode, where leases have no owners.
         replaces_etcd: bool,
     },
     /// Only the port decides its rights.
@@ -51,12 +51,12 @@ impl Author {
         }
     }
 
-    /// Whether the log decides its rights.
+    /// Returns whether its rights are checked again when the write is applied.
     pub fn is_checked(&self) -> bool {
         !matches!(self, Self::Admitted(_))
     }
 
-    /// The mode whose rules decide its rights.
+    /// Returns the mode whose rules decide its rights.
     pub fn mode(&self) -> NodeMode {
         match self {
             Self::Anyone(_) | Self::User { replaces_etcd: true, .. } => NodeMode::Etcd,
@@ -96,7 +96,7 @@ impl AuthorName {
         &self.0
     }
 
-    /// Whether `wanted` is its kind, its name, or both.
+    /// Returns whether `wanted` is its kind, its name, or both.
     pub fn matches(&self, wanted: &str) -> bool {
         *self.0 == *wanted
             || self.0.split_once(' ').is_some_and(|(kind, name)| kind == wanted || name == wanted)

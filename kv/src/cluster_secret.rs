@@ -23,7 +23,7 @@ const ADMIN_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret(String);
 
-/// Never shows the secret.
+/// The output never shows the secret.
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClusterSecret")
@@ -37,13 +37,13 @@ impl ClusterSecret {
         Ok(Self(BASE64_URL_SAFE_NO_PAD.encode(random_bytes()?)))
     }
 
-    /// A key for one purpose, from which neither the secret nor the key for another purpose can be found.
+    /// Returns a key for one purpose, from which neither the secret nor the key for another purpose can be found.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.0.as_bytes());
         hmac::sign(&key, purpose.as_bytes()).as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 
-    /// Tells secrets apart. It reveals no more than the public key of the certificate authority does.
+    /// Returns a mark that tells secrets apart. It reveals no more than the public key of the certificate authority does.
     pub fn mark(&self) -> [u8; 8] {
         *self.derive("mark of the secret").first_chunk().expect("there are 32 bytes")
     }
@@ -59,7 +59,7 @@ impl ClusterSecret {
 pub struct ClusterSecrets(Vec<ClusterSecret>);
 
 impl ClusterSecrets {
-    /// One secret in each line of the text, whatever the line is: as nodes store them and pass them on.
+    /// Reads one secret from each line, whatever the line contains. Nodes store the secrets and pass them on in this form.
     ///
     /// # Errors
     /// If there is none, or one is too short.
@@ -75,8 +75,8 @@ impl ClusterSecrets {
         Ok(Self(secrets.into_iter().map(|secret| ClusterSecret(secret.to_owned())).collect()))
     }
 
-    /// From a file that a person wrote. Ignores comments and byte order marks, but for the lines of `in_use`: the secrets that
-    /// the node has run with.
+    /// Reads a file that a person wrote. Comments and byte order marks are ignored, except in the lines of `in_use`, which has the secrets
+    /// that the node has run with.
     ///
     /// # Errors
     /// If there is no secret, or a new one is too short or plainly not random.
@@ -84,12 +84,12 @@ impl ClusterSecrets {
         Self::parse(&secret_lines(text, in_use)?.join("\n"))
     }
 
-    /// The number of the first secret that is plainly not random, counted from 1, and why.
+    /// Returns the number of the first secret that is plainly not random, counted from 1, and the reason.
     pub fn guessable(&self) -> Option<(usize, &'static str)> {
         (1..).zip(&self.0).find_map(|(number, secret)| Some((number, flaw(&secret.0)?)))
     }
 
-    /// What [`ClusterSecrets::parse`] reads.
+    /// Returns the text that [`ClusterSecrets::parse`] reads.
     pub fn to_text(&self) -> String {
         self.0.iter().map(|secret| secret.0.clone() + "\n").collect()
     }
@@ -102,18 +102,18 @@ impl ClusterSecrets {
         &self.0
     }
 
-    /// What a node sends with its HTTP requests to others.
+    /// Returns the credential that a node sends with its HTTP requests to others.
     pub fn node_credential(&self, node: Option<NodeId>, now_ms: u64) -> String {
         let node = node.map_or_else(|| "new".to_owned(), |id| id.to_string());
         self.current().credential(&node, &now_ms.to_string())
     }
 
-    /// What an operator signs in with, on every node.
+    /// Returns a credential with which an operator signs in on every node.
     pub fn admin_credential(&self, now_ms: u64) -> String {
         self.current().credential("admin", &now_ms.to_string())
     }
 
-    /// Whose credential it is; `None` if it is not valid.
+    /// Returns the holder of a credential, or `None` if it is not valid.
     pub fn verify_credential(&self, text: &str, now_ms: u64) -> Option<Principal> {
         let (holder, rest) = text.strip_prefix(CREDENTIAL_PREFIX)?.split_once('.')?;
         let (made_ms, _) = rest.split_once('.')?;
@@ -136,7 +136,7 @@ impl From<ClusterSecret> for ClusterSecrets {
     }
 }
 
-/// Takes the same time wherever the texts differ.
+/// Compares two texts in a time that does not depend on where they differ.
 pub(crate) fn is_equal(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().zip(b.bytes()).fold(0, |differing, (a, b)| differing | (a ^ b)) == 0
 }

@@ -24,46 +24,46 @@ use crate::tokens::TokenOutcome;
 use crate::transaction::{Operation, Txn, TxnOutcome};
 use crate::users::{UserChange, UserOutcome};
 
-/// Cheap to clone, since keys and values share their bytes.
+/// A change to the replicated state. It is cheap to clone, since keys and values share their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// One atomic write. Of several pairs with the same key the last one counts.
+    /// Sets keys in one atomic write. Of several pairs with the same key, the last one counts.
     Set {
         #[serde(deserialize_with = "decode_pairs")]
         pairs: Vec<(Key, Value)>,
     },
-    /// Succeeds also if the key is absent.
+    /// Deletes a key. It also succeeds if the key is absent.
     Delete { key: Key },
     /// Assigns a node id. Ids are never reused. Registering the same `instance` again returns the same id.
     RegisterNode {
         #[serde(deserialize_with = "decode_node_name")]
         name: String,
-        /// A random id of the data directory; `None` in a manual request.
+        /// A random id of the data directory. It is `None` in a manual request.
         #[serde(deserialize_with = "decode_instance")]
         instance: Option<String>,
         addr: MemberAddr,
     },
     /// A write with conditions or an idempotency key.
     ConditionalWrite(Box<ConditionalWrite>),
-    /// Skips revisions. The first command of a cluster that was forced from one survivor, whose lost peers may have used them.
+    /// Skips revisions. A cluster that was forced from one survivor begins with this, because its lost peers may have used them.
     AdvanceRevision {
         #[serde(deserialize_with = "decode_bump")]
         by: u64,
     },
     /// Raises the cluster version: see [`version`](crate::version). Only the leader proposes it.
     RaiseVersion { to: u32 },
-    /// From the cluster version [`ACCESS_TOKENS`](crate::version::ACCESS_TOKENS) on, like the next one.
+    /// Creates a token. This and `RevokeToken` need the cluster version [`ACCESS_TOKENS`](crate::version::ACCESS_TOKENS).
     CreateToken {
         token: Box<Token>,
-        /// Unix time by the clock of the node that proposes it: decides which other tokens have expired.
+        /// The Unix time by the clock of the node that proposes the command. It decides which other tokens have expired.
         now_ms: u64,
     },
     RevokeToken {
         #[serde(deserialize_with = "decode_node_name")]
         name: String,
     },
-    /// The leader wraps the first command of each batch, so that every revision has a time. From the cluster version
-    /// [`HISTORY`](crate::version::HISTORY) on, like the following ones.
+    /// The leader wraps the first command of each batch in this, so that every revision has a time. This and the next four commands need
+    /// the cluster version [`HISTORY`](crate::version::HISTORY).
     Timed {
         unix_ms: u64,
         #[serde(deserialize_with = "decode::nested")]
@@ -71,33 +71,33 @@ pub enum Command {
     },
     /// Discards the history before `revision`, which must be above that of the last compaction.
     Compact { revision: Revision },
-    /// Where a node serves etcd clients; empty if it does not.
+    /// Records where a node serves etcd clients. The address is empty if it does not.
     SetEtcdAddress {
         #[serde(deserialize_with = "decode_node_name")]
         name: String,
         #[serde(deserialize_with = "decode_address")]
         address: String,
     },
-    /// Deletes a lease with its keys, or the next part of them.
+    /// Deletes a lease with its keys, or the next batch of those keys.
     RevokeLease { id: LeaseId },
-    /// Has no effect in another term than the one in which the leader decided it. Skips further expiries once it has deleted
-    /// as much as one part of a lease.
+    /// Applies the leader's decisions about leases. It has no effect outside the term in which the leader made them. It skips further
+    /// expiries once it has deleted one batch of keys.
     UpdateLeases {
         term: u64,
         #[serde(deserialize_with = "decode::list::<LEASE_UPDATES_MAX, _, _>")]
         updates: Vec<(LeaseStamp, LeaseUpdate)>,
     },
-    /// A reading of the leader's clock without a write. From the cluster version [`CLOCK_JUMPS`](crate::version::CLOCK_JUMPS) on.
+    /// Records the leader's clock without a write. It needs the cluster version [`CLOCK_JUMPS`](crate::version::CLOCK_JUMPS).
     NoteTime { unix_ms: u64 },
-    /// From the cluster version [`USERS`](crate::version::USERS) on.
+    /// Changes the users or roles. It needs the cluster version [`USERS`](crate::version::USERS).
     ChangeUsers(Box<UserChange>),
-    /// Like `Compact`, but decided by the leader. From the cluster version [`HISTORY_EXPIRY`](crate::version::HISTORY_EXPIRY) on.
+    /// Like `Compact`, but decided by the leader. It needs the cluster version [`HISTORY_EXPIRY`](crate::version::HISTORY_EXPIRY).
     ExpireHistory { revision: Revision },
-    /// From the cluster version [`FOLLOWING`](crate::version::FOLLOWING) on.
+    /// Runs a step of a standby. It needs the cluster version [`FOLLOWING`](crate::version::FOLLOWING).
     Follow(Box<FollowCommand>),
-    /// From the cluster version [`SETTINGS`](crate::version::SETTINGS) on.
+    /// Changes the cluster's settings. It needs the cluster version [`SETTINGS`](crate::version::SETTINGS).
     ChangeSettings(Box<SettingsChange>),
-    /// Wraps the command of a client. From the cluster version [`AUTHORS`](crate::version::AUTHORS) on.
+    /// Adds the author to the command of a client. It needs the cluster version [`AUTHORS`](crate::version::AUTHORS).
     Authored {
         author: Author,
         #[serde(deserialize_with = "decode::nested")]
@@ -135,7 +135,7 @@ impl Command {
         }
     }
 
-    /// Whether a following cluster answers it with [`Refusal::Following`].
+    /// Returns whether a standby refuses the command with [`Refusal::Following`].
     pub fn is_refused_while_following(&self) -> bool {
         match self {
             Command::Set { .. }
@@ -160,7 +160,7 @@ impl Command {
         }
     }
 
-    /// Whether it may set a value. A node refuses such commands while its disk is nearly full.
+    /// Returns whether the command may set a value. Such commands are refused while disk space is short.
     pub fn grows(&self) -> bool {
         match self {
             Command::Set { .. } => true,
@@ -212,7 +212,7 @@ impl Command {
         }
     }
 
-    /// Whether it may grant a lease that is not known yet.
+    /// Returns whether the command may grant a lease that is not known yet.
     pub fn adds_lease(&self, is_known: impl Fn(LeaseId) -> bool) -> bool {
         match self {
             Command::ConditionalWrite(conditional) => match &conditional.write {
@@ -235,7 +235,7 @@ impl Command {
         }
     }
 
-    /// Whether any node may send it to the leader. All others are proposed by the leader or appended by a recovery.
+    /// Returns whether any node may send the command to the leader. All others are proposed by the leader or appended by a recovery.
     pub fn is_client_write(&self) -> bool {
         match self {
             Command::Set { .. }
@@ -260,7 +260,7 @@ impl Command {
         }
     }
 
-    /// Approximate size, for the limits of queues.
+    /// Returns the approximate size, for the limits of queues.
     pub fn payload_bytes(&self) -> usize {
         match self {
             Command::Set { pairs } => pairs_bytes(pairs),
@@ -342,14 +342,14 @@ impl Limits {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// Revision of the state after this command. Entries without data, such as membership changes, do not change it.
+    /// The revision of the state after this command. Entries without data, such as membership changes, do not change it.
     pub revision: Revision,
     pub result: ApplyResult,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ApplyResult {
-    /// An entry without a command: the first one of a leader, or a membership change.
+    /// The entry has nothing to report. Examples are the first entry of a leader, a membership change, and a compaction.
     None,
     Set,
     Deleted {
@@ -360,7 +360,7 @@ pub enum ApplyResult {
     },
     /// Nothing was changed.
     ConditionFailed {
-        /// Revision of the first key that violates the condition; `None` if it is absent.
+        /// The revision of the first key that violates the condition, or `None` if that key is absent.
         current: Option<Revision>,
     },
     /// The key belongs to another request. Nothing was changed.
@@ -373,7 +373,7 @@ pub enum ApplyResult {
         id: LeaseId,
     },
     Revoked {
-        /// Otherwise the lease has more keys.
+        /// This is `false` if the lease has more keys.
         is_complete: bool,
     },
     Users(UserOutcome),

@@ -19,23 +19,23 @@ use crate::limits::{
 use crate::sha256::Sha256;
 use crate::transaction::{decode_txn, Operation, Txn};
 
-/// `If-Match` and `If-None-Match`.
+/// A write can have two conditions: `If-Match` and `If-None-Match`.
 const CONDITIONS_MAX: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Write {
-    /// As [`Command::Set`](crate::Command::Set).
+    /// Sets keys, like [`Command::Set`](crate::Command::Set).
     Set {
         #[serde(deserialize_with = "decode_pairs")]
         pairs: Vec<(Key, Value)>,
     },
-    /// As [`Command::Delete`](crate::Command::Delete).
+    /// Deletes a key, like [`Command::Delete`](crate::Command::Delete).
     Delete { key: Key },
-    /// From the cluster version [`HISTORY`](crate::version::HISTORY) on. Has comparisons instead of conditions.
+    /// Runs a transaction, which has comparisons instead of conditions. It needs the cluster version [`HISTORY`](crate::version::HISTORY).
     Txn(#[serde(deserialize_with = "decode_txn")] Arc<Txn>),
-    /// Like the next one, from the same version on.
+    /// Grants a lease. This and `SetLeased` need the same cluster version as `Txn`.
     GrantLease(LeaseTerms),
-    /// As `Set`, and attaches the keys. A new lease is only granted if the conditions hold. It is implicit from the cluster version
+    /// Sets keys and attaches them to a lease. A new lease is granted only if the conditions hold. It is implicit from the cluster version
     /// [`IMPLICIT_LEASES`](crate::version::IMPLICIT_LEASES) on.
     SetLeased {
         #[serde(deserialize_with = "decode_pairs")]
@@ -47,7 +47,7 @@ pub enum Write {
     GrantImplicitLease(LeaseTerms),
 }
 
-/// Checked for every key of a write when it is applied (RFC 9110, section 13.1).
+/// A condition is checked for every key of a write when the write is applied (RFC 9110, section 13.1).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     /// `If-Match: "3", "5"`: the key is present at one of these revisions.
@@ -61,7 +61,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// `current`: the revision of the key, or `None` if it is absent.
+    /// Returns whether the condition holds. `current` is the revision of the key, or `None` if it is absent.
     pub fn holds(&self, current: Option<Revision>) -> bool {
         match self {
             Condition::Revisions(any) => current.is_some_and(|current| any.contains(&current)),
@@ -114,7 +114,7 @@ impl IdempotencyKey {
         Self(format!("{:016x}{:016x}", half(), half()))
     }
 
-    /// For a request that takes several writes: the key of the one that `step` describes.
+    /// Returns the key for one write of a request that takes several. `step` describes that write.
     #[must_use]
     pub fn derive(&self, step: &impl Serialize) -> Self {
         let named = postcard::to_stdvec(&(self, step)).expect("writing to a vector cannot fail");
@@ -126,7 +126,7 @@ impl IdempotencyKey {
     }
 }
 
-/// SHA-256 of a request. Distinguishes a repetition from another request with the same key.
+/// The SHA-256 of a request. It distinguishes a repetition from another request with the same key.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint([u8; 32]);
 
@@ -186,13 +186,15 @@ impl Fingerprint {
             tags.sort_unstable();
             tags.dedup();
             hash.number(tags.len() as u64);
-            tags.into_iter().for_each(|tag| hash.number(tag));
+            for tag in tags {
+                hash.number(tag);
+            }
         }
         Self(hash.0.digest())
     }
 }
 
-/// Unambiguous: numbers have 8 bytes, and byte strings begin with their length.
+/// Hashes an unambiguous encoding: numbers have 8 bytes, and byte strings begin with their length.
 struct Hash(Sha256);
 
 impl Hash {
@@ -205,7 +207,7 @@ impl Hash {
         self.0.update(bytes);
     }
 
-    /// Without the id, which is drawn for each attempt. With the owner, so that nobody is handed the lease of another token.
+    /// Adds a new lease. Its id is left out, because each attempt draws one. Its owner counts, so that nobody gets another token's lease.
     fn new_lease(&mut self, terms: &LeaseTerms) {
         self.number(terms.ttl.seconds());
         self.bytes(terms.owner.as_deref().unwrap_or_default().as_bytes());
@@ -226,14 +228,14 @@ impl Hash {
 pub struct Attempt {
     pub key: IdempotencyKey,
     pub fingerprint: Fingerprint,
-    /// When the leader proposed it, by the monotonic clock of its process; 0 until then. Only comparable within a term.
+    /// The time of the proposal by the monotonic clock of the leader's process, or 0 until then. Times are comparable only within a term.
     pub leader_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionalWrite {
     pub write: Write,
-    /// All must hold for each key. At most one of `If-Match` and one of `If-None-Match`.
+    /// All conditions must hold for each key. There is at most one for `If-Match` and one for `If-None-Match`.
     #[serde(deserialize_with = "decode::list::<CONDITIONS_MAX, _, _>")]
     pub conditions: Vec<Condition>,
     pub attempt: Option<Attempt>,

@@ -17,37 +17,37 @@ use crate::quota::{OverQuota, QUOTAS_MAX};
 #[derive(Debug, Clone, Copy)]
 pub struct Overload {
     pub max: usize,
-    /// What is counted.
+    /// The name of what is counted.
     pub noun: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum WriteError {
-    /// Not applied.
+    /// The write was not applied.
     #[error("no leader accepted the write before its deadline")]
     NoLeader,
-    /// Not applied.
+    /// The write was not applied.
     #[error("too many requests are in flight, or this one timed out in the queue")]
     Overloaded,
-    /// Not applied.
+    /// The write was not applied.
     #[error("the node is starting or stopping")]
     Unavailable,
-    /// Not applied.
+    /// The write was not applied.
     #[error("{0}")]
     OutOfSpace(Shortage),
-    /// Not applied. The reason names what has to change first.
+    /// The write was not applied. The reason names what has to change first.
     #[error("{reason}")]
     Refused { reason: String },
     /// The write may take effect at any time, or never.
     #[error("the outcome of the write is unknown: {reason}")]
     Unknown { reason: String },
-    /// Not applied. The reason names the source.
+    /// The write was not applied. The reason names the source.
     #[error("{reason}")]
     Following { reason: String },
-    /// Not applied.
+    /// The write was not applied.
     #[error("{}", Refusal::Denied)]
     Denied,
-    /// Not applied.
+    /// The write was not applied.
     #[error(transparent)]
     OverQuota(Box<OverQuota>),
 }
@@ -57,7 +57,7 @@ impl WriteError {
         WriteError::Unknown { reason: reason.into() }
     }
 
-    /// Whether the write never takes effect.
+    /// Returns whether the write will never take effect.
     pub fn certainly_not_applied(&self) -> bool {
         match self {
             WriteError::Unknown { .. } => false,
@@ -82,7 +82,7 @@ pub enum ReadError {
     #[error("{}", too_stale(*.allowed, *.staleness))]
     TooStale {
         allowed: Duration,
-        /// `None`: since the start of the process.
+        /// This is `None` if the node has not heard from a leader since the process started.
         staleness: Option<Duration>,
     },
     #[error("too many requests are in flight, or this one timed out in the queue")]
@@ -106,7 +106,7 @@ pub enum ReadError {
     FollowingPaused { reason: String },
 }
 
-/// The state does not allow a request. Nothing was changed. Part of the replicated state: add new variants at the end.
+/// The state does not allow a request, and nothing was changed. Refusals are part of the replicated state: add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Refusal {
     #[error("the history has been compacted: it begins at revision {oldest}")]
@@ -142,20 +142,20 @@ pub enum Refusal {
     Overflow,
 }
 
-/// Of a transaction, a compaction or the change of a lease. Not applied, unless a variant says otherwise.
+/// The error of a transaction, a compaction or the change of a lease. The request was not applied, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TxnError {
     #[error(transparent)]
     Input(#[from] BadInput),
-    /// Includes every [`Refusal`].
+    /// This includes every [`Refusal`].
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// May be applied if the error says so.
+    /// The request may still be applied if this error says so.
     #[error(transparent)]
     Write(#[from] WriteError),
     #[error("this Idempotency-Key was already used for a different request")]
     IdempotencyKeyReused,
-    /// Applied.
+    /// The transaction was applied.
     #[error("the transaction was applied at revision {revision}, but its results cannot be read: {cause}")]
     ResultsUnavailable { revision: Revision, cause: ReadError },
 }

@@ -1,4 +1,4 @@
-//! The members of a cluster that runs in etcd's place, as etcd's clients see them (ADR 48).
+//! The members of a cluster in etcd mode, as etcd's clients see them (ADR 48).
 //!
 //! etcd adds a member before anybody knows its name. So the node is named after its first peer URL, and etcd's name is an attribute.
 
@@ -10,13 +10,13 @@ use crate::member::check_address;
 use crate::sha256::Sha256;
 use crate::text::hex;
 
-/// Of a member's name and all its URLs together.
+/// The limit on the size of a member's name and all its URLs together.
 pub const ETCD_MEMBER_BYTES_MAX: usize = 4 * 1024;
 
 /// URLs are kept as they were given, because kubeadm compares them as text.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EtcdMember {
-    /// Empty until the member has started.
+    /// The name is empty until the member has started.
     pub name: String,
     pub peer_urls: Vec<String>,
     pub client_urls: Vec<String>,
@@ -27,13 +27,13 @@ impl EtcdMember {
         self.peer_urls.iter().chain(&self.client_urls).chain([&self.name]).map(String::len).sum()
     }
 
-    /// The `host:port` that other nodes dial.
+    /// Returns the `host:port` that other nodes dial.
     pub fn peer_address(&self) -> Option<String> {
         Some(Url::parse(self.peer_urls.first()?).ok()?.address)
     }
 }
 
-/// Encoded by position.
+/// A change to a member. The encoding is positional: add variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberEvent {
     /// Replaces all that is known of an earlier member at that address.
@@ -58,7 +58,7 @@ impl MemberEvent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Url {
     pub is_https: bool,
-    /// `host:port`
+    /// The address has the form `host:port`.
     pub address: String,
 }
 
@@ -78,7 +78,8 @@ impl Url {
         }
     }
 
-    /// Of the node that joins with this peer URL: `10.0.0.1-2380`. If the address does not fit a name, its hash follows its beginning.
+    /// Returns the name of the node that joins with this peer URL, such as `10.0.0.1-2380`. If the address does not fit into a name, the
+    /// name has its beginning and its hash.
     pub fn node_name(&self) -> String {
         let name = self.address.replace(['[', ']', ':', '%'], "-");
         if name.len() <= NODE_NAME_BYTES_MAX && !self.address.starts_with('[') {

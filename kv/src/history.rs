@@ -4,7 +4,7 @@ use crate::error::Refusal;
 use crate::key::{Key, Revision, Versioned};
 use crate::lease::LeaseTerms;
 
-/// About what an event takes besides its key and values, in memory and in an answer.
+/// The approximate size of an event besides its key and values, in memory and in a response.
 const EVENT_OVERHEAD_BYTES: usize = 256;
 
 /// One change of one key. A revision changes each key at most once.
@@ -12,11 +12,11 @@ const EVENT_OVERHEAD_BYTES: usize = 256;
 pub struct KeyEvent {
     pub key: Key,
     pub revision: Revision,
-    /// Unix time by the leader's clock. Lower than that of an earlier revision only if that clock was set back.
+    /// The Unix time by the leader's clock. It is lower than that of an earlier revision only if that clock was set back.
     pub time_ms: u64,
-    /// `None` if the key did not exist, or if the reader did not ask for it. At the compaction revision, it may also have been removed.
+    /// This is `None` if the key did not exist, or the reader did not ask for it. At the compaction revision, it may have been removed.
     pub before: Option<Versioned>,
-    /// `None` if the key was deleted.
+    /// This is `None` if the key was deleted.
     pub after: Option<Versioned>,
     /// The terms of the key's lease, if that is implicit and this is its first key. The next write of the key may end the lease, and
     /// a restore of this revision still needs them.
@@ -24,7 +24,7 @@ pub struct KeyEvent {
 }
 
 impl KeyEvent {
-    /// About its size in memory.
+    /// Returns its approximate size in memory.
     pub fn bytes(&self) -> usize {
         let values = self.before.iter().chain(&self.after).map(|version| version.value.len());
         let lease = self.new_lease.as_deref().map_or(0, LeaseTerms::bytes);
@@ -37,7 +37,7 @@ impl KeyEvent {
 pub enum Interest {
     None,
     Event,
-    /// Also [`KeyEvent::before`], which costs a lookup.
+    /// The reader also wants [`KeyEvent::before`], which costs a lookup.
     EventAndBefore,
 }
 
@@ -60,13 +60,13 @@ pub struct Difference {
 /// The part of the history that can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HistorySpan {
-    /// The compaction revision: the state at it and its events can still be read. 0 before the first compaction.
+    /// The compaction revision, or 0 before the first compaction. The state at this revision and its events can still be read.
     pub oldest: Revision,
     pub current: Revision,
 }
 
 impl HistorySpan {
-    /// Whether the state at `revision` can be read.
+    /// Checks that the state at `revision` can be read.
     ///
     /// # Errors
     /// [`Refusal::Compacted`], [`Refusal::FutureRevision`].

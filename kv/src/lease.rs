@@ -15,15 +15,15 @@ use crate::limits::TTL_SECONDS_MAX;
 use crate::member::check_node_name;
 use crate::units::parse_duration;
 
-/// Time for the holder of a restored lease to find the new cluster.
+/// A restored lease with unknown terms gets this TTL, so that its holder has time to find the new cluster.
 const UNKNOWN_TTL: Duration = Duration::from_secs(60);
 
-/// Signed, and hexadecimal in text and JSON, as in etcd.
+/// The id of a lease. As in etcd, it is signed, and hexadecimal in text and JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(NonZeroI64);
 
 impl LeaseId {
-    /// 0 means no lease.
+    /// Returns `None` for 0, which means no lease.
     pub fn new(number: i64) -> Option<Self> {
         NonZeroI64::new(number).map(Self)
     }
@@ -80,7 +80,7 @@ pub struct Ttl(u64);
 impl Ttl {
     pub const MIN: Self = Self(1);
 
-    /// Rounds up.
+    /// Returns the shortest valid TTL that is at least `time`, or else the longest one.
     pub fn covering(time: Duration) -> Self {
         Self(time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0)).clamp(1, TTL_SECONDS_MAX))
     }
@@ -135,7 +135,7 @@ impl LeaseTerms {
         Self { id, ttl, owner: Some(Self::SOURCE_OWNER.into()) }
     }
 
-    /// Returns about their size. It is the same on every platform, because the replicated size of the history includes it.
+    /// Returns the approximate size. It is the same on every platform, because the replicated size of the history includes it.
     pub fn bytes(&self) -> usize {
         2 * size_of::<u64>() + self.owner.as_ref().map_or(0, String::len)
     }
@@ -165,11 +165,11 @@ impl LeaseChoice {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub terms: LeaseTerms,
-    /// Unix time by the leader's clock, only for people.
+    /// The Unix time of the grant by the leader's clock. It is shown to people, and never decides an expiry.
     pub granted_ms: u64,
     /// See [`LeaseStamp`].
     pub log_index: u64,
-    /// What a new leader gives it instead of its whole TTL.
+    /// The time that a new leader gives the lease instead of its whole TTL.
     pub saved_remaining: Option<Ttl>,
     pub state: LeaseState,
 }
@@ -179,7 +179,7 @@ pub struct Lease {
 pub enum LeaseState {
     /// A client has granted or renewed the lease. It lasts until it expires or is revoked.
     Explicit,
-    /// The keys of the lease are being deleted in parts. It takes no keepalive and no key.
+    /// The keys of the lease are being deleted in batches. It takes no keepalive and no key.
     Ending,
     /// A write has created the lease, and nobody has renewed it. It also ends when its last key leaves it.
     Implicit,
@@ -190,7 +190,7 @@ impl Lease {
         Self { terms, granted_ms, log_index, saved_remaining: None, state: LeaseState::Explicit }
     }
 
-    /// For a lease that an archived key names, but that had ended when the key was archived.
+    /// Returns a stand-in for a lease that an archived key names, but that had ended when the key was archived.
     pub fn of_unknown_terms(id: LeaseId) -> Self {
         Self::new(LeaseTerms { id, ttl: Ttl::covering(UNKNOWN_TTL), owner: None }, 0, 0)
     }
@@ -211,7 +211,7 @@ impl Lease {
 /// Distinguishes a lease from an earlier one with the same id, and orders leases by when they last needed the leader's attention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LeaseStamp {
-    /// Of the entry that granted it, or that last deleted a part of its keys.
+    /// The index of the entry that granted the lease, or that last deleted a batch of its keys.
     pub log_index: u64,
     pub id: LeaseId,
 }

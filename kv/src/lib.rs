@@ -1,4 +1,4 @@
-//! Types that all crates share: keys, values, commands, revisions, consistency levels, errors and limits. No I/O.
+//! The types that all crates share: keys, values, commands, revisions, consistency levels, errors and limits. This crate does no I/O.
 
 pub mod access;
 mod author;

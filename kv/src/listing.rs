@@ -10,15 +10,15 @@ use crate::key_set::KeyBounds;
 use crate::lease::LeaseId;
 use crate::search::Search;
 
-/// The same for all pages of a listing.
+/// The parameters of a listing, which are the same for all its pages.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListQuery {
     pub prefix: Bytes,
-    /// Inclusive.
+    /// The listing includes this key.
     pub start: Bytes,
-    /// Exclusive.
+    /// The listing ends before this key.
     pub end: Option<Bytes>,
-    /// In descending order.
+    /// Lists the keys in descending order.
     pub reverse: bool,
     pub keys_only: bool,
     /// Lists an earlier state.
@@ -29,19 +29,19 @@ pub struct ListQuery {
     pub search: Option<Search>,
     /// Lists only the keys in these ranges, which are in ascending order and do not overlap.
     pub within: Option<Arc<[KeyBounds]>>,
-    /// Lists an empty value in place of each one that is stored apart from its key, and names those in [`Page::blobs`].
+    /// Lists an empty value instead of each blob, and names the blobs in [`Page::blobs`].
     pub omits_blobs: bool,
 }
 
-/// Names a large value that the store keeps apart from its key. Such values lie on the disk in the order of these names.
+/// Names a blob, which is a large value that is stored outside its key's record. Blobs lie on the disk in the order of their ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlobId {
     pub revision: Revision,
-    /// Tells the values of one revision apart.
+    /// The index distinguishes the blobs of one revision.
     pub index: u32,
 }
 
-/// A value that a page has left out.
+/// A blob that a page has left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OmittedBlob {
     /// The number of its item in the page, from 0.
@@ -51,7 +51,7 @@ pub struct OmittedBlob {
 }
 
 impl ListQuery {
-    /// The range of all keys, or of those after the last key of a page. `None` if it is empty.
+    /// Returns the range of all keys, or of those after the last key of a page. Returns `None` if that range is empty.
     pub fn bounds(&self, after: Option<&Key>) -> Option<KeyBounds> {
         let range = KeyBounds { lower: self.start.to_vec(), upper: self.end.as_deref().map(Vec::from) };
         let all = range.intersection(&KeyBounds::prefix(&self.prefix))?;
@@ -76,12 +76,12 @@ impl ListQuery {
         }
     }
 
-    /// Whether the value of this key has to be read.
+    /// Returns whether the value of this key has to be read.
     pub fn needs_value(&self, key: &[u8]) -> bool {
         self.search.is_some() || !(self.keys_only || self.folder_of(key).is_some())
     }
 
-    /// The name of a folder ends with the separator.
+    /// Returns the folder of a key, if it is in one. The name of a folder ends with the separator.
     fn folder_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
         let separator = self.separator.as_ref()?;
         let at = memmem::find(key.strip_prefix(&self.prefix[..])?, separator)?;
@@ -98,7 +98,7 @@ impl ListQuery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListItem<'a> {
     pub key: &'a [u8],
-    /// `None` with `keys_only`.
+    /// This is `None` with `keys_only`.
     pub value: Option<&'a [u8]>,
     pub revision: Revision,
     pub created: Revision,
@@ -111,7 +111,7 @@ impl<'a> ListItem<'a> {
         Self { key, value: None, revision: 0, created: 0, version: 0, lease: None }
     }
 
-    /// A key that exists has a version.
+    /// Returns whether the item is a folder. Unlike a key that exists, a folder has no version.
     pub fn is_folder(&self) -> bool {
         self.version == 0
     }
@@ -125,9 +125,9 @@ pub struct PageRequest {
     pub query: ListQuery,
     /// The last key of the previous page.
     pub after: Option<Key>,
-    /// At least 1.
+    /// The limit on the number of items. It is at least 1.
     pub items_max: usize,
-    /// Size of keys and requested values. A larger item gets a page of its own.
+    /// The limit on the size of the keys and the requested values. A larger item gets a page of its own.
     pub bytes_max: usize,
     pub encode: EncodeItem,
 }
@@ -137,7 +137,7 @@ pub struct Page {
     /// The encoded items.
     pub body: Vec<u8>,
     pub items: usize,
-    /// Includes the keys that a search has left out.
+    /// The number of keys that were read, including those that a search has left out.
     pub passed: usize,
     /// The last key that was passed, if there are more.
     pub next: Option<Key>,
@@ -153,7 +153,7 @@ impl Page {
 
 /// What most encodings add to an item.
 const ITEM_EXTRA_BYTES: usize = 128;
-/// A page that is full grows by this part of its size.
+/// The buffer of a page grows by this fraction of its size when it is full.
 const GROWTH_DIVISOR: usize = 4;
 
 /// The page of a search ends once it has passed this much, even if it has no items. Other requests then get their turn.
@@ -228,8 +228,8 @@ impl<'r> PageFiller<'r> {
         }
     }
 
-    /// Whether [`PageFiller::push`] may end the scan within the next `keys`, which have `bytes` with their values and end with `last`.
-    /// A caller that collects keys before it pushes them asks this after each one, so that it reads few in vain.
+    /// Returns whether [`PageFiller::push`] may end the scan within the next `keys`, which have `bytes` with their values and end with
+    /// `last`. A caller that collects keys before it pushes them asks this after each one, so that it reads few in vain.
     pub fn may_end_scan(&self, keys: usize, bytes: usize, last: &[u8]) -> bool {
         self.page.items + keys > self.request.items_max
             || self.bytes + bytes > self.request.bytes_max

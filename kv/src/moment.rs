@@ -25,7 +25,7 @@ const TIMES_OF_DAY: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %P", "%I:%M %
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
     Revision(Revision),
-    /// By the clock of the node that receives the request.
+    /// The age counts by the clock of the node that receives the request.
     Ago(Duration),
     Time(Timestamp),
 }
@@ -37,7 +37,7 @@ impl Moment {
         Self::Time(time.unwrap_or(Timestamp::MAX))
     }
 
-    /// The Unix time that this means at `now_ms`: 0 if that is before 1970, `None` for a revision.
+    /// Returns the Unix time that this means at `now_ms`: 0 if that is before 1970, and `None` for a revision.
     pub fn unix_ms(self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Revision(_) => None,
@@ -95,8 +95,8 @@ pub fn parse_typed(text: &str, now: &Zoned) -> Result<Moment, String> {
     }
 }
 
-/// A name such as `Europe/Berlin`, or an offset such as `+02:00`. The rules are built in: a system may lack them, or the old
-/// names that browsers use, and all nodes must give the same answer.
+/// Reads a name such as `Europe/Berlin`, or an offset such as `+02:00`. The rules are built in, because all nodes must give the same
+/// result, and a system may lack the rules or the old names that browsers use.
 pub fn parse_time_zone(text: &str) -> Option<TimeZone> {
     let zone = DateTimeParser::new().parse_time_zone_with(&TimeZoneDatabase::bundled(), text);
     zone.ok().filter(|zone| !zone.is_unknown())
@@ -121,12 +121,12 @@ fn in_the_future(now: &Zoned) -> String {
     )
 }
 
-/// `text` is in lower case.
+/// Reads a local time. `text` is in lower case.
 fn local_time(text: &str, now: &Zoned) -> Result<Timestamp, String> {
     if text.starts_with("in ") || text.starts_with("tomorrow") || text.ends_with(" from now") {
         return Err(in_the_future(now));
     }
-    // As `vaultdb diff` and `date` print a time.
+    // `vaultdb diff` and `date` print a time with its offset after a space.
     let with_offset =
         text.rsplit_once(' ').map(|(time, offset)| time.to_owned() + &offset.replace("utc", "Z"));
     if let Some(Ok(time)) = with_offset.map(|text| text.parse()) {
@@ -143,7 +143,7 @@ fn local_time(text: &str, now: &Zoned) -> Result<Timestamp, String> {
     time.map_err(|_| "the clocks changed at that time: give the offset, as in 2026-10-25T02:30+02:00".into())
 }
 
-/// The day that the text names, or else today, and the rest of the text.
+/// Returns the day that the text names, or else today, and the rest of the text.
 fn split_day(text: &str, today: Date) -> (Date, &str) {
     for (word, day) in [("today", Ok(today)), ("yesterday", today.yesterday())] {
         if let (Some(rest), Ok(day)) = (text.strip_prefix(word).or(text.strip_suffix(word)), day) {

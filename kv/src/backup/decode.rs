@@ -26,7 +26,7 @@ pub type Record = (Key, Versioned);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
     Header(BackupHeader),
-    /// Only right after the header.
+    /// The credentials can only come right after the header.
     Credentials(SavedCredentials),
     Leases(Vec<Lease>),
     /// The next keys, in ascending order.
@@ -38,7 +38,7 @@ pub enum Piece {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("damaged at byte {offset}: {reason}")]
 pub struct BackupDamage {
-    /// Where the invalid frame begins.
+    /// The offset at which the invalid frame begins.
     pub offset: u64,
     pub reason: String,
 }
@@ -53,35 +53,35 @@ pub enum DecodeError {
     UnknownFormat { found: u8, known: u8 },
 }
 
-/// Expects [`BackupDecoder::wants`] bytes at a time.
+/// A decoder that expects [`BackupDecoder::wants`] bytes at a time.
 #[derive(Debug)]
 pub struct BackupDecoder {
     state: State,
-    /// Known after the magic.
+    /// The format is known once the magic is read.
     format: BackupFormat,
-    /// Of the next byte.
+    /// The offset of the next byte.
     offset: u64,
-    /// Of all previous frames.
+    /// The hash of the magic and of all previous frames.
     hash: Sha256,
     revision: Revision,
     keys: u64,
     last_key: Option<Key>,
     /// The kind of the previous frame.
     previous: Option<u8>,
-    /// Until the frame that ends them.
+    /// The frames of the credentials are collected here until the frame that ends them.
     credential_parts: Vec<Vec<u8>>,
-    /// For the summary.
+    /// The description of the credentials for the summary.
     credentials: Option<String>,
 }
 
 #[derive(Debug)]
 enum State {
     Magic,
-    /// `read`: the bytes of the head that were read with the magic, which is shorter in format 0.
+    /// `read` has the bytes of the head that were read with the magic, which is shorter in format 0.
     FrameHead {
         read: Vec<u8>,
     },
-    /// `begin`: the offset of the frame. `rest`: the bytes after its head.
+    /// `begin` is the offset of the frame, and `rest` the number of bytes after its head.
     FrameRest {
         head: [u8; FRAME_HEAD_BYTES],
         begin: u64,
@@ -108,7 +108,7 @@ impl Default for BackupDecoder {
 }
 
 impl BackupDecoder {
-    /// Number of bytes for the next call of [`take`](Self::take); 0 at the end.
+    /// Returns the number of bytes for the next call of [`take`](Self::take), or 0 at the end.
     pub fn wants(&self) -> usize {
         match &self.state {
             State::Magic => MAGIC_BYTES,
@@ -145,7 +145,7 @@ impl BackupDecoder {
         }
     }
 
-    /// The error if only `got` of the wanted bytes exist, or if bytes follow the end.
+    /// Returns the error for a backup in which only `got` of the wanted bytes exist, or in which bytes follow the end.
     pub fn cut_off(&self, got: usize) -> BackupDamage {
         let reason = match &self.state {
             State::Ended => "bytes follow the trailer".to_owned(),
@@ -154,7 +154,7 @@ impl BackupDecoder {
         BackupDamage { offset: self.offset + got as u64, reason }
     }
 
-    /// The only bytes that may follow the end: see [`BackupEncoder::padding`](super::BackupEncoder::padding).
+    /// Returns the only bytes that may follow the end: see [`BackupEncoder::padding`](super::BackupEncoder::padding).
     pub fn padding(&self) -> Vec<u8> {
         etcd_padding(self.offset, self.hash.clone())
     }
@@ -247,7 +247,8 @@ impl BackupDecoder {
     }
 
     fn trailer(&self, mut payload: &[u8], begin: u64) -> Result<Piece, String> {
-        let (keys, bytes) = (payload.get_u64(), payload.get_u64());
+        let keys = payload.get_u64();
+        let bytes = payload.get_u64();
         if (keys, bytes) != (self.keys, begin) {
             let found = self.keys;
             return Err(format!(
@@ -290,7 +291,12 @@ fn next_record(block: &mut Bytes) -> Result<Record, String> {
     if block.len() < optional_bytes + key_bytes + value_bytes {
         return Err(TRUNCATED.into());
     }
-    let (created, version) = if has_version { (block.get_u64(), block.get_u64()) } else { (revision, 1) };
+    let mut created = revision;
+    let mut version = 1;
+    if has_version {
+        created = block.get_u64();
+        version = block.get_u64();
+    }
     let lease = if has_lease { LeaseId::new(block.get_i64()) } else { None };
     let key = Key::new(block.split_to(key_bytes)).map_err(|error| error.to_string())?;
     let value = block.split_to(value_bytes);
@@ -304,8 +310,9 @@ fn leases(mut payload: &[u8]) -> Option<Vec<Lease>> {
     let mut leases = Vec::new();
     while !payload.is_empty() {
         let mut head = payload.split_off(..LEASE_HEAD_BYTES)?;
-        let (id, ttl, granted_ms) =
-            (LeaseId::new(head.get_i64())?, Ttl::try_from(head.get_u64()).ok()?, head.get_u64());
+        let id = LeaseId::new(head.get_i64())?;
+        let ttl = Ttl::try_from(head.get_u64()).ok()?;
+        let granted_ms = head.get_u64();
         let owner = match std::str::from_utf8(payload.split_off(..usize::from(head.get_u8()))?).ok()? {
             "" => None,
             name => check_node_name(name).map(|()| Some(name.to_owned())).ok()?,

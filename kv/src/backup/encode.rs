@@ -14,7 +14,7 @@ use crate::listing::ListItem;
 use crate::sha256::Sha256;
 use crate::version;
 
-/// Appends an item to a block. The [`EncodeItem`](crate::EncodeItem) of listings for backups.
+/// Appends an item to a block. This is the [`EncodeItem`](crate::EncodeItem) of the listings for backups.
 pub fn encode_record(item: &ListItem<'_>, out: &mut Vec<u8>) {
     let value = item.value.unwrap_or_default();
     let key_bytes = u16::try_from(item.key.len()).expect(KEY_FITS);
@@ -48,8 +48,8 @@ pub struct BackupEncoder {
 }
 
 impl BackupEncoder {
-    /// Also returns the first bytes. `format`: the newest one that the reader knows. `has_leases`: whether the cluster had
-    /// a lease when it was asked, after the revision of the backup.
+    /// Returns an encoder and the first bytes of the backup. `format` is the newest one that the reader knows. `has_leases` says whether
+    /// the cluster had a lease when it was asked, after the revision of the backup.
     pub fn begin(header: &BackupHeader, format: BackupFormat, has_leases: bool) -> (Self, Vec<u8>) {
         let (format, text) = match header.cluster_version >= version::HISTORY {
             true if format < BackupFormat::V2 => (format, header.reduced(has_leases).encode()),
@@ -83,7 +83,8 @@ impl BackupEncoder {
 
     /// Encodes at least one lease, in a format that [holds them](Self::holds_leases). All leases come before the first key.
     pub fn leases(&mut self, leases: &[Lease]) -> Vec<u8> {
-        let (mut payload, mut out) = (Vec::new(), Vec::new());
+        let mut payload = Vec::new();
+        let mut out = Vec::new();
         for Lease { terms: LeaseTerms { id, ttl, owner }, granted_ms, .. } in leases {
             let owner = owner.as_deref().unwrap_or_default();
             payload.extend(
@@ -122,7 +123,7 @@ impl BackupEncoder {
         out
     }
 
-    /// What follows the end for clients of etcd.
+    /// Returns the bytes that follow the end for clients of etcd.
     pub fn padding(&self) -> Vec<u8> {
         etcd_padding(self.bytes, self.hash.clone())
     }
@@ -133,13 +134,17 @@ impl BackupEncoder {
     }
 }
 
-/// The records as formats 0 and 1 have them, and their number. If there are no leases, a key with one has expired since the
-/// revision of the backup. It is left out, as a restore of format 2 would delete it.
+/// Returns the number of the records, and the records as formats 0 and 1 have them. If there are no leases, a key with one has expired
+/// since the revision of the backup. It is left out, as a restore of format 2 would delete it.
 fn without_flags(mut records: &[u8], has_leases: bool) -> (usize, Vec<u8>) {
-    let (mut keys, mut out) = (0, Vec::with_capacity(records.len()));
+    let mut keys = 0;
+    let mut out = Vec::with_capacity(records.len());
     while !records.is_empty() {
-        let (flagged, value_bytes, revision) = (records.get_u16(), records.get_u32(), records.get_u64());
-        let [has_version, is_leased] = [HAS_VERSION, HAS_LEASE].map(|flag| flagged & flag != 0);
+        let flagged = records.get_u16();
+        let value_bytes = records.get_u32();
+        let revision = records.get_u64();
+        let has_version = flagged & HAS_VERSION != 0;
+        let is_leased = flagged & HAS_LEASE != 0;
         records.advance(usize::from(has_version) * VERSION_BYTES + usize::from(is_leased) * LEASE_ID_BYTES);
         let key_bytes = flagged & !(HAS_VERSION | HAS_LEASE);
         let (key_and_value, rest) = records.split_at(usize::from(key_bytes) + value_bytes as usize);

@@ -35,7 +35,7 @@ pub enum Credential {
 }
 
 impl Credential {
-    /// Roles, users and tokens, each in the order of their names. A record is copied only when its turn comes.
+    /// Returns the roles, users and tokens, each in the order of their names. A record is copied only when its turn comes.
     pub fn all(tokens: &Tokens) -> impl Iterator<Item = Self> + 'static {
         let roles = Vec::from_iter(tokens.users().roles().values().cloned()).into_iter().map(|role| {
             let Role { name, permissions, .. } = Role::clone(&role);
@@ -48,7 +48,7 @@ impl Credential {
         roles.chain(users).chain(tokens.list().into_iter().map(|token| Self::Token(Token::clone(&token))))
     }
 
-    /// The roles of a user must have been added before.
+    /// Adds the record to `tokens`. The roles of a user must have been added before.
     ///
     /// # Errors
     /// If it is invalid, or does not fit. `tokens` may then have a part of it.
@@ -82,7 +82,7 @@ impl Credential {
     }
 }
 
-/// All records, in parts that are not empty.
+/// Encodes all records, in parts that are not empty.
 pub fn encode_parts(tokens: &Tokens) -> impl Iterator<Item = Vec<u8>> + 'static {
     let mut records = Credential::all(tokens);
     from_fn(move || {
@@ -97,20 +97,21 @@ pub fn encode_parts(tokens: &Tokens) -> impl Iterator<Item = Vec<u8>> + 'static 
     })
 }
 
-/// Takes the parts in their order.
+/// Adds the records of one part to `into`. The parts must come in their order.
 ///
 /// # Errors
 /// If a record is malformed, or [cannot be added](Credential::add_to).
 pub fn decode_part(mut part: &[u8], into: &mut Tokens) -> Result<(), String> {
     while !part.is_empty() {
-        let record: Credential;
-        (record, part) = postcard::take_from_bytes(part).map_err(|_| "a token, user or role is malformed")?;
+        let (record, rest) = postcard::take_from_bytes::<Credential>(part)
+            .map_err(|_| "a token, user or role is malformed")?;
+        part = rest;
         record.add_to(into)?;
     }
     Ok(())
 }
 
-/// The beginning of the SHA-256 of all records.
+/// Returns the first eight bytes of the SHA-256 of all records.
 pub fn digest(tokens: &Tokens) -> u64 {
     let mut hash = Sha256::default();
     encode_parts(tokens).for_each(|part| hash.update(part));

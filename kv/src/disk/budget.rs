@@ -28,7 +28,7 @@ pub struct DiskBudget {
     node: String,
     faults: Arc<Faults>,
     state: Mutex<State>,
-    /// This is apart from the rest, because each write that changes a lease sets it.
+    /// This is outside the lock, because each write that changes a lease sets it.
     lease_bytes: AtomicU64,
     /// The thread that measures.
     watcher: OnceLock<Thread>,
@@ -56,7 +56,7 @@ struct State {
     discarded_history: Option<Revision>,
 }
 
-/// The node is paused for as long as a write that has found the disk full holds this.
+/// A write that has found the disk full holds this guard. The node is paused for as long as it does.
 #[derive(Debug)]
 pub struct SpaceWait<'a>(&'a DiskBudget);
 
@@ -139,11 +139,11 @@ impl DiskBudget {
 
     /// Sets the thread to unpark for a new measurement.
     pub fn set_watcher(&self, watcher: Thread) {
-        // A node has only one.
+        // A node has only one watcher, so a later call has no effect.
         let _ = self.watcher.set(watcher);
     }
 
-    /// Has the disk measured again at once. Returns `false` if nobody measures it.
+    /// Asks for a new measurement at once. Returns `false` if no thread measures the disk.
     pub fn wake_watcher(&self) -> bool {
         let Some(watcher) = self.watcher.get() else { return false };
         watcher.unpark();
@@ -206,8 +206,11 @@ impl DiskBudget {
     fn count_admitted(&self, state: &mut State, cost_bytes: u64) {
         state.admitted_bytes += cost_bytes;
         state.unmeasured_bytes += cost_bytes;
-        if state.plan.as_ref().is_some_and(|plan| state.unmeasured_bytes > plan.entry_bytes_while_freeing / 2)
-        {
+        let has_used_half = state
+            .plan
+            .as_ref()
+            .is_some_and(|plan| state.unmeasured_bytes > plan.entry_bytes_while_freeing / 2);
+        if has_used_half {
             self.wake_watcher();
         }
     }

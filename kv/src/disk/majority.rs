@@ -36,9 +36,9 @@ pub struct Voter {
 /// What a leader knows of the space of its voters.
 #[derive(Debug, Clone, Copy)]
 pub struct Voters<'a> {
-    /// The leader is among them.
+    /// The voters that have reported, including the leader.
     pub reported: &'a [Voter],
-    /// This includes the voters that do not respond.
+    /// The number of all voters, including those that do not respond.
     pub count: usize,
 }
 
@@ -52,7 +52,7 @@ pub struct Obstacle {
 }
 
 impl Voters<'_> {
-    /// Until a majority has reported, a write can be neither admitted nor refused.
+    /// Returns whether a majority has reported. Until then, a write can be neither admitted nor refused.
     pub fn have_majority(&self) -> bool {
         self.reported.len() >= majority(self.count)
     }

@@ -89,7 +89,7 @@ pub struct StoreSpace {
     pub applied_index: Option<u64>,
 }
 
-/// All that a plan depends on, apart from the settings.
+/// Everything that a plan depends on, besides the settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Measurements {
     pub volume: Volume,
@@ -129,7 +129,7 @@ impl DiskState {
     }
 }
 
-/// Why a node is not open.
+/// The reason why a node is not open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     NoRoom,
@@ -165,23 +165,23 @@ pub struct DiskPlan {
     pub delete_bytes: u64,
     /// The [`write_cost`] of the entries that a follower takes until the next measurement.
     pub entry_bytes: u64,
-    /// The same while the node is freeing space. The compactions that do this need the headroom.
+    /// The limit that replaces `entry_bytes` while the node is freeing space. The compactions that do this need the headroom.
     pub entry_bytes_while_freeing: u64,
-    /// The readable history.
+    /// The share of the readable history.
     pub history_bytes: u64,
-    /// Removed data whose space is not freed yet.
+    /// The share of removed data whose space is not freed yet.
     pub garbage_bytes: u64,
-    /// Replaced files that a scrub still reads.
+    /// The share of replaced files that a scrub still reads.
     pub scrub_bytes: u64,
-    /// The temporary files of an etcd snapshot.
+    /// The share of the temporary files of an etcd snapshot.
     pub scratch_bytes: u64,
-    /// The log after the last snapshot. The log that is kept from before it may take as much again.
+    /// The share of the log after the last snapshot. The log that is kept from before it may take as much again.
     pub log_bytes: u64,
-    /// The log that is kept for a member that catches up.
+    /// The share of the log that is kept for a member that catches up.
     pub catch_up_bytes: u64,
-    /// One new file of the log.
+    /// The largest size of a new file of the log.
     pub segment_bytes: u64,
-    /// The input of one compaction of the store.
+    /// The largest input of one compaction of the store.
     pub compaction_bytes: u64,
 }
 

@@ -4,13 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a node refuses a write.
+/// The lack of disk space for which a node refuses a write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shortage {
     /// The name of the node whose disk is nearly full.
     pub node: String,
     pub free_bytes: u64,
-    /// Free space at which it accepts the write. Both numbers are 0 if they are unknown.
+    /// The free space at which the node accepts the write. Both numbers are 0 if they are unknown.
     pub needed_bytes: u64,
 }
 

@@ -15,7 +15,7 @@ const OVERHEAD_BYTES: usize = 48;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChange {
     pub key: Key,
-    /// Of the put or the delete. A delete in a copy has the revision of the copy.
+    /// The revision of the put or the delete. A delete in a copy has the revision of the copy.
     pub revision: Revision,
     /// `None` deletes the key.
     pub put: Option<Put>,
@@ -71,7 +71,7 @@ impl KeyChange {
         Self { key, revision, put: None }
     }
 
-    /// The key's record after the change.
+    /// Returns the key's record after the change.
     pub fn after(&self) -> Option<Versioned> {
         let Put { value, created, version, lease } = self.put.clone()?;
         Some(Versioned { value, revision: self.revision, created, version, lease: lease.id() })
@@ -81,7 +81,7 @@ impl KeyChange {
         self.put.as_ref()?.lease.id()
     }
 
-    /// At least its encoded size.
+    /// Returns an upper bound of its encoded size.
     pub fn bytes(&self) -> usize {
         let ttl_bytes = self.implicit_lease().map_or(0, |_| size_of::<Ttl>());
         OVERHEAD_BYTES + self.key.as_bytes().len() + self.value_bytes() + ttl_bytes
@@ -101,14 +101,14 @@ impl From<KeyEvent> for KeyChange {
     }
 }
 
-/// Tells one event from another, without its size. `value` is `None` for a delete.
+/// Returns a checksum that tells one event from another. `value` is `None` for a delete.
 pub fn fingerprint(key: &[u8], value: Option<&Value>) -> u32 {
     let of_key = crc32c::crc32c(key);
     value.map_or(of_key, |value| crc32c::crc32c_append(!of_key, value))
 }
 
-/// How many of the first changes fit into one command: up to [`FOLLOW_CHANGES_MAX`] with up to [`BATCH_BYTES_MAX`], or a single
-/// larger one. None fits whose value is larger than [`VALUE_BYTES_MAX_MAX`].
+/// Returns how many of the first changes fit into one command: up to [`FOLLOW_CHANGES_MAX`] with up to [`BATCH_BYTES_MAX`], or a single
+/// larger one. A change never fits if its value is larger than [`VALUE_BYTES_MAX_MAX`].
 pub fn fitting_changes(changes: &[KeyChange]) -> usize {
     let mut bytes = 0;
     let fits = |(index, change): &(usize, &KeyChange)| {

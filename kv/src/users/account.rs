@@ -14,14 +14,14 @@ use crate::key_union::KeyUnion;
 use crate::member::check_node_name;
 use crate::sha256::Sha256;
 
-/// The role that allows everything, even if it was never added. Also the user who has it by etcd's convention.
+/// The name of the role that allows everything, even if it was never added. By etcd's convention, a user of this name has it.
 pub const ROOT: &str = "root";
 
-/// In the text form of bcrypt, with cost and salt.
+/// A password hash in the text form of bcrypt, with cost and salt.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordHash(pub String);
 
-/// Never shows the hash, with which passwords could be guessed.
+/// The output never shows the hash, with which passwords could be guessed.
 impl fmt::Debug for PasswordHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PasswordHash")
@@ -31,7 +31,7 @@ impl fmt::Debug for PasswordHash {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     pub name: String,
-    /// Without one, the user signs in only with a certificate.
+    /// Without a password, the user signs in only with a certificate.
     pub password: Option<PasswordHash>,
     pub roles: BTreeSet<String>,
     /// The revision of the users at which it was added, or last lost a role or its password.
@@ -39,7 +39,7 @@ pub struct User {
 }
 
 impl User {
-    /// Differs each time that a password is set, because of the salt. It reveals nothing without that.
+    /// Returns a stamp that changes each time a password is set, because of the salt. It reveals nothing without the salt.
     pub fn password_stamp(&self) -> Option<String> {
         self.password.as_ref().map(|hash| digest(&hash.0))
     }
@@ -53,7 +53,7 @@ impl User {
     }
 }
 
-/// Begins the owner of a lease whose user has a name that no node could have.
+/// The owner of a lease begins with this prefix if its user has a name that no node could have.
 pub(crate) const HASHED_OWNER: &str = "user.";
 
 fn digest(text: &str) -> String {
@@ -85,7 +85,7 @@ impl Account {
         cover(self.permissions(wanted).collect(), bounds)
     }
 
-    /// Whether it has lost nothing since `before`, not even a right that it gained in between.
+    /// Returns whether the account has lost nothing since `before`, not even a right that it gained in between.
     pub(crate) fn continues(&self, before: &Account) -> bool {
         self.user.name == before.user.name && self.has_lost_nothing_since(before.revision)
     }
@@ -107,8 +107,9 @@ impl Account {
 
     pub(crate) fn readable(&self) -> KeyUnion {
         let mut readable = KeyUnion::default();
-        self.permissions(Rights::Read)
-            .for_each(|permission| readable.add(&KeySet::Range(permission.bounds())));
+        for permission in self.permissions(Rights::Read) {
+            readable.add(&KeySet::Range(permission.bounds()));
+        }
         readable
     }
 
