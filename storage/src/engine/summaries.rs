@@ -19,13 +19,13 @@ use crate::state::size::Size;
 /// Passing a record takes about as long as reading this many bytes.
 pub(crate) const RECORD_COST_BYTES: u64 = 256;
 /// Ranges that one scan of the engine covers. Limits the work under the lock for a scan that ends early.
-const STRETCH_RANGES_MAX: usize = 64;
+const KEY_SPAN_RANGES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Summary {
-    /// `None` until the range is surveyed.
+    /// `None` until the statistics of the range are collected.
     pub(crate) size: Option<Size>,
-    /// About what a scan costs, tombstones included. Only a survey or a merge lowers it.
+    /// About what a scan costs, tombstones included. Only new statistics or a merge lower it.
     pub(crate) scan_bytes: u64,
     /// Only meaningful if the size is known.
     pub(crate) last_delete: Revision,
@@ -85,7 +85,7 @@ pub(crate) struct Summaries {
     ranges: BTreeMap<Bytes, Summary>,
     /// Ranges that were changed, added or removed since they were last stored.
     unsaved: BTreeSet<Bytes>,
-    /// Ranges that need a survey: they are too large, or of unknown size.
+    /// Ranges that need new statistics: they are too large, or of unknown size.
     due: BTreeSet<Bytes>,
     pub(crate) range_bytes_max: u64,
 }
@@ -158,7 +158,7 @@ impl Summaries {
                 .collect(),
         };
         for ((start, summary), is_emptied) in touched {
-            // The cost of a range that was never surveyed is unknown, so it stays due.
+            // The cost of a range without statistics is unknown, so it stays due.
             let size = summary.size.filter(|_| is_emptied).map(|_| Size::default());
             self.set(start, Summary { size, last_delete: revision, ..summary });
         }
@@ -197,7 +197,7 @@ impl Summaries {
         }
     }
 
-    /// The first range that needs a survey.
+    /// The first range that needs new statistics.
     pub(crate) fn next_due(&self) -> Option<(KeyBounds, Summary)> {
         let start = self.due.first()?;
         Some((self.clip(start, start, &KeyBounds::default()), self.ranges[start]))
@@ -231,7 +231,7 @@ impl Summaries {
     pub(crate) fn estimate_keys(&self, bounds: &KeyBounds) -> u64 {
         let within = self
             .overlapping(bounds)
-            .take(STRETCH_RANGES_MAX)
+            .take(KEY_SPAN_RANGES_MAX)
             .filter(|(start, _)| self.is_within(start, bounds));
         within.filter_map(|(_, summary)| summary.size).map(|size| size.keys).sum()
     }
@@ -252,15 +252,15 @@ impl Summaries {
     }
 
     /// The first part of `bounds`, or the last one if `reverse`, that may have had keys at revision `since` or later.
-    fn next_stretch(&self, bounds: &KeyBounds, reverse: bool, since: Revision) -> Option<KeyBounds> {
+    fn next_key_span(&self, bounds: &KeyBounds, reverse: bool, since: Revision) -> Option<KeyBounds> {
         let mut ranges = self.overlapping(bounds);
-        let mut stretch = std::iter::from_fn(|| if reverse { ranges.next_back() } else { ranges.next() })
+        let mut span = std::iter::from_fn(|| if reverse { ranges.next_back() } else { ranges.next() })
             .skip_while(|(_, summary)| summary.is_empty_since(since))
             .take_while(|(_, summary)| !summary.is_empty_since(since))
-            .take(STRETCH_RANGES_MAX)
+            .take(KEY_SPAN_RANGES_MAX)
             .map(|(start, _)| start);
-        let near = stretch.next()?;
-        let far = stretch.last().unwrap_or(near);
+        let near = span.next()?;
+        let far = span.last().unwrap_or(near);
         Some(self.clip(near.min(far), near.max(far), bounds))
     }
 
@@ -294,7 +294,7 @@ impl Summaries {
 
 /// Calls `scan` for the parts of `bounds` that may have had keys at revision `since` or later, until it returns `false`. The summaries
 /// must have counted that revision.
-pub(crate) fn for_each_stretch(
+pub(crate) fn for_each_key_span(
     summaries: &RwLock<Summaries>,
     bounds: &KeyBounds,
     reverse: bool,
@@ -303,9 +303,9 @@ pub(crate) fn for_each_stretch(
 ) -> Result<(), ReadFailure> {
     let mut rest = bounds.clone();
     loop {
-        let Some(stretch) = summaries.read().next_stretch(&rest, reverse, since) else { return Ok(()) };
-        match (scan(&stretch)?, reverse, stretch.upper) {
-            (true, true, _) => rest.upper = Some(stretch.lower),
+        let Some(span) = summaries.read().next_key_span(&rest, reverse, since) else { return Ok(()) };
+        match (scan(&span)?, reverse, span.upper) {
+            (true, true, _) => rest.upper = Some(span.lower),
             (true, false, Some(upper)) => rest.lower = upper,
             (true, false, None) | (false, ..) => return Ok(()),
         }
@@ -331,18 +331,18 @@ mod tests {
     #[test]
     fn scans_skip_only_ranges_that_were_empty_at_their_revision() {
         let summaries = RwLock::new(summaries([0, 1, 1, 0, 1, 0]));
-        let stretches = |reverse, since| {
+        let spans = |reverse, since| {
             let mut found = Vec::new();
-            let add = |stretch: &KeyBounds| {
-                found.push(stretch.clone());
+            let add = |span: &KeyBounds| {
+                found.push(span.clone());
                 Ok(true)
             };
-            for_each_stretch(&summaries, &bounds("a", "ee"), reverse, since, add).expect("no failure");
+            for_each_key_span(&summaries, &bounds("a", "ee"), reverse, since, add).expect("no failure");
             found
         };
-        assert_eq!(stretches(false, 10), [bounds("b", "d"), bounds("e", "ee")]);
-        assert_eq!(stretches(true, 10), [bounds("e", "ee"), bounds("b", "d")]);
-        assert_eq!(stretches(false, 9), [bounds("a", "ee")]);
+        assert_eq!(spans(false, 10), [bounds("b", "d"), bounds("e", "ee")]);
+        assert_eq!(spans(true, 10), [bounds("e", "ee"), bounds("b", "d")]);
+        assert_eq!(spans(false, 9), [bounds("a", "ee")]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ use super::rocksdb::database::RocksEngine;
 use super::rocksdb::event_cursor::EventCursor;
 use super::rocksdb::view::RocksView;
 use super::rocksdb::{event_blocks, leases, metadata, scan, staging};
-use super::summaries::{for_each_stretch, Summaries};
+use super::summaries::{for_each_key_span, Summaries};
 use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
 use crate::state::changes::{ChangedKeys, Changes, Metadata};
@@ -37,7 +37,7 @@ const WRITE_DIVISOR: usize = 4;
 /// A smaller buffer is written after this time, so that the health monitor soon notices if RocksDB takes no writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// Statistics are collected for this many bytes each second, besides what writes pay for. Writes to RocksDB wait meanwhile.
-pub(crate) const SURVEY_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const STATISTICS_BYTES_MAX: u64 = 16 << 20;
 /// A scan on a thread that must not wait may pass this many records, including tombstones.
 const QUICK_RECORDS_MAX: usize = 96;
 
@@ -180,20 +180,20 @@ impl WriteBehindEngine {
         scan::records(&self.rocks().db, scan::short(false), bounds, reverse, visit).map(drop)
     }
 
-    /// See [`for_each_stretch`]. RocksDB must have the changes within `bounds` up to revision `since`.
-    pub(crate) fn for_each_stretch(
+    /// See [`for_each_key_span`]. RocksDB must have the changes within `bounds` up to revision `since`.
+    pub(crate) fn for_each_key_span(
         &self,
         bounds: &KeyBounds,
         reverse: bool,
         since: Revision,
         scan: impl FnMut(&KeyBounds) -> Result<bool, ReadFailure>,
     ) -> Result<(), ReadFailure> {
-        for_each_stretch(&self.shared.summaries, bounds, reverse, since, scan)
+        for_each_key_span(&self.shared.summaries, bounds, reverse, since, scan)
     }
 
     /// Collects the statistics of about `bytes_max` of the ranges that are due. Writes to RocksDB wait meanwhile.
-    pub(crate) fn survey(&self, bytes_max: u64) -> Result<(), StorageError> {
-        self.shared.survey(bytes_max)
+    pub(crate) fn collect_statistics(&self, bytes_max: u64) -> Result<(), StorageError> {
+        self.shared.collect_statistics(bytes_max)
     }
 
     /// Frees the disk space of removed data. All removed history is before revision `below`.
@@ -212,7 +212,7 @@ impl WriteBehindEngine {
 
 impl Shared {
     fn run_writer(&self, requested: &Receiver<()>) {
-        let mut surveyed = Instant::now();
+        let mut collected_at = Instant::now();
         loop {
             match requested.recv_timeout(WRITE_INTERVAL) {
                 Ok(()) => failpoint::panic("store-writer-panics"),
@@ -220,10 +220,10 @@ impl Shared {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             let mut written = self.write_buffered(None);
-            if written.is_ok() && surveyed.elapsed() >= WRITE_INTERVAL {
+            if written.is_ok() && collected_at.elapsed() >= WRITE_INTERVAL {
                 self.rocks.automatic_compactions.adjust(&self.rocks.db);
-                written = self.survey(SURVEY_BYTES_MAX);
-                surveyed = Instant::now();
+                written = self.collect_statistics(STATISTICS_BYTES_MAX);
+                collected_at = Instant::now();
             }
             match written {
                 Ok(()) | Err(StorageError::AwaitingSnapshot) => {}
@@ -236,10 +236,10 @@ impl Shared {
         }
     }
 
-    fn survey(&self, bytes_max: u64) -> Result<(), StorageError> {
+    fn collect_statistics(&self, bytes_max: u64) -> Result<(), StorageError> {
         let _guard = self.write_lock.lock();
         self.check()?;
-        self.rocks.survey(&self.summaries, bytes_max)
+        self.rocks.collect_statistics(&self.summaries, bytes_max)
     }
 
     fn check(&self) -> Result<(), StorageError> {
@@ -350,9 +350,8 @@ impl Engine for WriteBehindEngine {
             self.write_buffered()?;
         }
         let options = if self.shared.summaries.read().is_narrow(bounds) { scan::short } else { scan::long };
-        let scan =
-            |stretch: &KeyBounds| scan::records(&self.rocks().db, options(true), stretch, reverse, visit);
-        self.for_each_stretch(bounds, reverse, *revisions.start(), scan)
+        let scan = |span: &KeyBounds| scan::records(&self.rocks().db, options(true), span, reverse, visit);
+        self.for_each_key_span(bounds, reverse, *revisions.start(), scan)
     }
 
     fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {

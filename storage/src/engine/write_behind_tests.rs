@@ -165,7 +165,7 @@ fn summaries_that_an_older_release_left_behind_are_not_used() {
     let changes = Changes { history: Some(Default::default()), ..changes(&key, Some(&value), 1) };
     engine.write(&Metadata::default(), &changes, true).unwrap();
     engine.write_buffered().unwrap();
-    engine.survey(SURVEY_BYTES_MAX).unwrap();
+    engine.collect_statistics(STATISTICS_BYTES_MAX).unwrap();
     assert_eq!(engine.shared.summaries.read().measure(&KeyBounds::default()).0.keys, 1);
     let mut batch = rocksdb::WriteBatch::default();
     key_layout::with_data_key(b"k", |key| batch.delete(key));

@@ -9,7 +9,7 @@ use crate::durable_fs;
 use crate::engine::generations::{Generations, ENGINE_DIR};
 use crate::engine::memory::MemoryEngine;
 use crate::engine::rocksdb::{metadata, settings};
-use crate::engine::write_behind::{WriteBehindEngine, SURVEY_BYTES_MAX};
+use crate::engine::write_behind::{WriteBehindEngine, STATISTICS_BYTES_MAX};
 use crate::engine::EngineHandle;
 use crate::error::StorageError;
 use crate::options::StoreOptions;
@@ -42,7 +42,7 @@ impl Backend {
             SnapshotDir::open(data_dir.join(SNAPSHOTS_DIR), engine_options, metadata.applied.log_id)?;
         let engine = WriteBehindEngine::new(engine, options)?;
         // A small store then has cheap counts from its first read on.
-        engine.survey(SURVEY_BYTES_MAX)?;
+        engine.collect_statistics(STATISTICS_BYTES_MAX)?;
         let engine = EngineHandle::Disk(Arc::new(engine));
         Ok((Self::Disk { generations, snapshots, options: options.clone().into() }, engine, metadata))
     }

@@ -59,7 +59,7 @@ pub(super) fn restore(
     }
     restoration.drop_unused_leases()?;
     assert_eq!(state.metadata().applied, *target, "the restore has not reached its target");
-    engine.survey(u64::MAX).map(|()| restoration.history.keys)
+    engine.collect_statistics(u64::MAX).map(|()| restoration.history.keys)
 }
 
 fn incomplete() -> StorageError {

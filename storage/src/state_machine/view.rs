@@ -50,8 +50,8 @@ impl Request {
         match self {
             Request::Page { page, response } => {
                 let scan = |bounds, reverse, visit: VisitRecord<'_>| {
-                    let scan = |stretch: &KeyBounds| view.scan_records(stretch, reverse, visit);
-                    engine.for_each_stretch(&bounds, reverse, view.revision, scan)
+                    let scan = |span: &KeyBounds| view.scan_records(span, reverse, visit);
+                    engine.for_each_key_span(&bounds, reverse, view.revision, scan)
                 };
                 let page = fill_page(page, scan, |positions| view.values(positions));
                 let _ = response.send(page);

@@ -5,7 +5,7 @@ use parking_lot::RwLock;
 use rocksdb::WriteBatch;
 use vaultdb_kv::{Key, Revision};
 
-use super::{event_blocks, leases, metadata, staging, survey};
+use super::{event_blocks, leases, metadata, staging, statistics};
 use crate::engine::key_layout;
 use crate::engine::pending_writes::{idempotency_writes, EncodedWrite, PendingWrites};
 use crate::engine::summaries::{Summaries, Summary};
@@ -81,7 +81,7 @@ impl<'a> Batch<'a> {
         }
         metadata::put_applied(&mut writes, log_id, revision, hash, history);
         if history.is_some() {
-            survey::put(&mut writes, &self.summaries, log_id);
+            statistics::put(&mut writes, &self.summaries, log_id);
         }
         let metadata_writes = writes.len() - data_writes;
         (writes, metadata_writes)

@@ -19,7 +19,7 @@ use super::cleaning::Garbage;
 use super::compactions::{self, AutomaticCompactions};
 use super::retry::Retry;
 use super::scan::read_options;
-use super::{manifest, metadata, settings, staging, survey};
+use super::{manifest, metadata, settings, staging, statistics};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::EngineStats;
 use crate::engine::key_layout;
@@ -36,7 +36,7 @@ use crate::types::{AppliedState, LogId, Throttle, SCRUB_CHUNK_BYTES};
 pub(crate) const IMMUTABLE_SUFFIX: &str = ".sst";
 /// For each byte that a write adds, this many may be scanned for statistics. Splitting ranges takes two, on average. The rest lets the
 /// statistics catch up after many ranges became due at once.
-const SURVEY_FACTOR: u64 = 3;
+const STATISTICS_FACTOR: u64 = 3;
 
 pub(crate) struct RocksEngine {
     // This field is declared before `dir`, so that the database is closed before its directory is removed.
@@ -194,7 +194,7 @@ impl RocksEngine {
         }
         // Without a history, writes do not know what they replace.
         let Some(revision) = batch.revision else { return Ok(()) };
-        Ok(survey::run(&self.db, summaries, revision, batch.scan_bytes * SURVEY_FACTOR)?)
+        Ok(statistics::collect(&self.db, summaries, revision, batch.scan_bytes * STATISTICS_FACTOR)?)
     }
 
     pub(crate) fn begin_bulk(&self) -> Result<BulkWriter<'_>, StorageError> {
@@ -203,24 +203,28 @@ impl RocksEngine {
     }
 
     pub(crate) fn load_summaries(&self, range_bytes_max: u64) -> Result<Summaries, StorageError> {
-        let stored = survey::load(&self.db)?;
+        let stored = statistics::load(&self.db)?;
         if stored.is_none() {
             let mut batch = WriteBatch::default();
-            survey::discard(&mut batch);
+            statistics::discard(&mut batch);
             self.db.write_batch(&batch)?;
         }
         Ok(Summaries::new(stored.unwrap_or_default(), range_bytes_max))
     }
 
     /// Collects the statistics of about `bytes_max` of the ranges that are due, and stores them. Nothing else may be written meanwhile.
-    pub(crate) fn survey(&self, summaries: &RwLock<Summaries>, bytes_max: u64) -> Result<(), StorageError> {
+    pub(crate) fn collect_statistics(
+        &self,
+        summaries: &RwLock<Summaries>,
+        bytes_max: u64,
+    ) -> Result<(), StorageError> {
         if summaries.read().next_due().is_none() || self.db.get_pinned(key_layout::HISTORY)?.is_none() {
             return Ok(());
         }
         let AppliedState { log_id, revision, .. } = metadata::load_applied(&self.db)?;
-        survey::run(&self.db, summaries, revision, bytes_max)?;
+        statistics::collect(&self.db, summaries, revision, bytes_max)?;
         let mut batch = WriteBatch::default();
-        survey::put(&mut batch, &summaries.write().take_unsaved(), log_id.unwrap_or_default());
+        statistics::put(&mut batch, &summaries.write().take_unsaved(), log_id.unwrap_or_default());
         self.db.write_batch(&batch)
     }
 
@@ -297,7 +301,7 @@ fn open_error(dir: &Path, error: rocksdb::Error) -> StorageError {
 
 /// Reads a whole database. RocksDB verifies the checksum of each block. The counts of keys show a table that is missing as a whole.
 fn verify(db: &DB, throttle: Throttle<'_>) -> Result<bool, StorageError> {
-    let ranges = survey::load(db)?.unwrap_or_default();
+    let ranges = statistics::load(db)?.unwrap_or_default();
     // The first size is that of the keys before all stored ranges.
     let mut sizes = vec![Size::default(); ranges.len() + 1];
     let mut passed = 0;

@@ -17,5 +17,5 @@ mod retry;
 pub(crate) mod scan;
 pub(crate) mod settings;
 pub(super) mod staging;
-mod survey;
+mod statistics;
 pub(crate) mod view;

@@ -1,4 +1,4 @@
-//! Stores the summaries of key ranges, and surveys a range: scans it, to learn its size and to split it.
+//! Stores the summaries of key ranges, and collects their statistics: it scans a range to learn its size and to split it.
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -44,8 +44,9 @@ pub(super) fn put(batch: &mut WriteBatch, unsaved: &[(Bytes, Option<Summary>)], 
     batch.put(key_layout::SUMMARIZED, key_layout::encode(&log_id));
 }
 
-/// Surveys ranges that are due, until about `bytes_max` are scanned. The database is at `revision`, and nothing is written meanwhile.
-pub(super) fn run(
+/// Collects the statistics of the ranges that are due, until about `bytes_max` are scanned. The database is at `revision`, and nothing is
+/// written meanwhile.
+pub(super) fn collect(
     db: &DB,
     summaries: &RwLock<Summaries>,
     revision: Revision,
