@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use vaultdb_kv::Revision;
 
-/// A follower that has lost its leader may never learn of the commit. Local reads must go on without a quorum.
+/// The longest wait for an acknowledged write. A follower that has lost its leader may never learn of the commit, and local reads must go
+/// on without a quorum.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -26,9 +27,16 @@ impl Acknowledged {
         self.revision.load(Ordering::Acquire)
     }
 
+    /// Returns the time at which reads stop waiting for `revision`. The first read that waits for a revision starts the clock.
     pub fn end_of_wait(&self, revision: Revision, now: Instant) -> Instant {
         let mut awaited = self.awaited.lock();
-        awaited.take_if(|(earlier, _)| *earlier < revision);
-        awaited.get_or_insert((revision, now + WAIT_MAX)).1
+        match *awaited {
+            Some((latest, end)) if latest >= revision => end,
+            _ => {
+                let end = now + WAIT_MAX;
+                *awaited = Some((revision, end));
+                end
+            }
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! How the other parts of the node reach its actors. This is the API for HTTP handlers and other front ends.
+//! The handle through which the HTTP port, the etcd port and other parts of the node reach the actors.
 //!
 //! Every call ends by its deadline. Invariant: a write is reported as "not applied" only if its own state proves that
 //! (see [`crate::replication_dispatcher::write`]), however the actor that held it ended.
@@ -42,14 +42,14 @@ use crate::store::{
 };
 use crate::watchers::Watchers;
 
-/// A read whose actor failed is repeated once. Not more often, because the read itself may be the cause.
+/// A read whose actor has failed is repeated only once, because the read itself may be the cause of the failure.
 const READ_ATTEMPTS_MAX: u32 = 2;
-/// How long after its deadline a read still waits for an answer, which explains the failure better than a timeout.
-const ANSWER_GRACE: Duration = Duration::from_millis(30);
-/// Longest wait for an actor's part of the node's status.
+/// How long after its deadline a read still waits for the actor's response, which explains the failure better than a timeout.
+const RESPONSE_GRACE: Duration = Duration::from_millis(30);
+/// The longest wait for one actor's contribution to the node's status.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Gives access to the node from the thread of one web worker.
+/// Gives access to the node from one worker thread.
 ///
 /// A future can be dropped at any time, for example when the client disconnects. A write that was not sent yet is then
 /// never applied. A read that failed can always be repeated.
@@ -64,7 +64,7 @@ pub struct WorkerHandle {
 }
 
 impl WorkerHandle {
-    /// Called on the worker's thread.
+    /// Creates the handle. This must run on the worker's thread, where it starts the tasks of the write batcher.
     pub(crate) fn new(registry: Arc<Registry>, store: Mailbox<StoreActor>, watchers: Arc<Watchers>) -> Self {
         let state = registry.state.clone();
         let writes = WriteBatcher::start(registry.dispatcher.clone(), state.clone());
@@ -77,22 +77,22 @@ impl WorkerHandle {
         Self { author: (self.cluster_version() >= version::AUTHORS).then(author), ..self.clone() }
     }
 
-    /// Returns a handle for cleaning up after a client, which must also work when that has lost its rights.
+    /// Returns a handle for cleaning up after a client. Its writes also succeed if the client has lost its rights.
     pub(crate) fn acting_for_node(&self) -> Self {
         Self { author: self.admitted_author(), ..self.clone() }
     }
 
-    /// Returns the same author, for a write that the log must not refuse.
+    /// Returns the same author, marked as already admitted, for a write that the state machine must not refuse.
     fn admitted_author(&self) -> Option<Author> {
         self.author.as_ref()?.name(&self.state.replica()?.tokens()).map(Author::Admitted)
     }
 
-    /// Whether the log decides the rights to its writes.
+    /// Returns whether the state machine checks the author's rights when it applies the writes of this handle.
     pub fn checks_rights(&self) -> bool {
         self.author.as_ref().is_some_and(Author::is_checked)
     }
 
-    /// As far as this node has applied the log.
+    /// Returns the cluster version, as far as this node has applied the log.
     pub fn cluster_version(&self) -> u32 {
         self.state.replica().map_or(version::UNSET, |replica| replica.cluster_version())
     }
@@ -105,7 +105,7 @@ impl WorkerHandle {
         &self.state
     }
 
-    /// Unlike the handle, this can be sent to another thread.
+    /// Returns the node's state. Unlike the handle, the state can be sent to another thread.
     pub(crate) fn shared_state(&self) -> Arc<NodeState> {
         self.state.clone()
     }
@@ -114,13 +114,14 @@ impl WorkerHandle {
         &self.registry
     }
 
-    /// Replicates one command. Returns once it is committed and applied.
+    /// Replicates one command. Returns once it is committed, and applied on the leader. A follower may apply it a moment later.
     ///
     /// # Errors
     /// [`WriteError`] says whether the command may still be applied.
     pub async fn submit(&self, command: Command, deadline: Instant) -> Result<Committed, WriteError> {
         let command = match command {
-            // The log never refuses a plain `Set`, which may have been acknowledged before it is applied.
+            // The state machine never refuses a plain `Set`, which may have been acknowledged before it is applied. So a write that a quota
+            // may refuse becomes a conditional write without conditions.
             Command::Set { pairs } if self.may_have_quota(&pairs) => Command::ConditionalWrite(
                 ConditionalWrite::new(Write::Set { pairs }, Vec::new(), None).into(),
             ),
@@ -128,6 +129,7 @@ impl WorkerHandle {
         };
         let command = command.by(self.author.clone());
         let committed = self.write(command, Ack::Majority, deadline).await?;
+        // Serializable reads on the etcd port wait for this revision: see `await_own_writes`.
         self.state.acknowledged.record(committed.applied.revision);
         match committed.applied.result {
             ApplyResult::Refused(Refusal::Denied) => Err(WriteError::Denied),
@@ -136,9 +138,10 @@ impl WorkerHandle {
         }
     }
 
-    /// Like [`WorkerHandle::submit`], but returns the position of the command in the log once it is durable on the
-    /// leader. It can still be lost: [`WorkerHandle::commit_status`] tells. Only the port checks the rights, because nothing may refuse it after the answer.
-    /// For the same reason, a write under a quota waits for the majority.
+    /// Like [`WorkerHandle::submit`], but returns the position of the command in the log once it is durable on the leader.
+    ///
+    /// The command can still be lost, which [`WorkerHandle::commit_status`] reveals. Nothing may refuse it after the response, so only the
+    /// port checks the client's rights. For the same reason, a write under a quota waits for the majority.
     ///
     /// # Errors
     /// [`WriteError`] says whether the command may still be applied.
@@ -153,10 +156,12 @@ impl WorkerHandle {
     }
 
     async fn write(&self, command: Command, ack: Ack, deadline: Instant) -> Result<Committed, WriteError> {
+        // Each key that the write touches adds to its cost in the dispatcher's fair queue.
         let keys = self.state.replica().map_or(1, |replica| cost::keys_of(&command, &**replica));
         self.writes.write(PendingWrite::touching(keys, command, ack, deadline)).await
     }
 
+    /// Returns whether a quota may cover one of these keys.
     fn may_have_quota(&self, pairs: &[(Key, Value)]) -> bool {
         // Until the node has caught up, its settings may lack a quota that the cluster has long had.
         let has_caught_up = self.state.consensus().is_none_or(|consensus| consensus.has_caught_up());
@@ -164,7 +169,7 @@ impl WorkerHandle {
         settings.is_none_or(|settings| pairs.iter().any(|(key, _)| settings.quotas.covers(key.as_bytes())))
     }
 
-    /// Reads one key.
+    /// Reads one key, from a state that is as fresh as `freshness` demands.
     pub async fn read(
         &self,
         key: Key,
@@ -172,19 +177,19 @@ impl WorkerHandle {
         deadline: Instant,
     ) -> Result<ReadAnswer, ReadError> {
         let message = |reply| ReadKey { key: key.clone(), freshness, deadline, reply, flow: Flow::current() };
-        let answer = match self.read_without_message(&key, &freshness) {
-            Some(answer) => answer?,
+        let read = match self.read_without_message(&key, &freshness) {
+            Some(result) => result?,
             None => {
                 let _timer = self.state.time_read(freshness.consistency);
                 self.ask_store(freshness, deadline, message).await?.into_result()?
             }
         };
-        Flow::current()
-            .count_cost(KEY_COST + answer.found.as_ref().map_or(0, |found| found.value.len() as u64));
-        Ok(answer)
+        let value_bytes = read.found.as_ref().map_or(0, |stored| stored.value.len() as u64);
+        Flow::current().count_cost(KEY_COST + value_bytes);
+        Ok(read)
     }
 
-    /// Waits until the store is as fresh as `freshness` demands. The reads of this worker share one request to the leader.
+    /// Like [`WorkerHandle::read_barrier`], but waits in the `StoreActor`, where the reads of this worker share one request to consensus.
     pub async fn shared_read_barrier(
         &self,
         freshness: Freshness,
@@ -197,6 +202,7 @@ impl WorkerHandle {
         self.ask_store(freshness, deadline, |reply| AwaitReadBarrier { freshness, deadline, reply }).await
     }
 
+    /// Sends a read to this worker's `StoreActor`, and waits for the response.
     async fn ask_store<M, T>(
         &self,
         freshness: Freshness,
@@ -208,12 +214,13 @@ impl WorkerHandle {
         StoreActor: Handler<M>,
     {
         for _ in 0..READ_ATTEMPTS_MAX {
-            let (reply, answer) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             let posted =
                 self.registry.deliver(message(reply), deadline, |message| self.store.post(message)).await;
             let Some(()) = posted else { break };
-            match timeout_at((deadline + ANSWER_GRACE).into(), answer).await {
-                Ok(Ok(answer)) => return answer,
+            match timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
+                Ok(Ok(result)) => return result,
+                // The actor has failed and dropped the message. The next attempt goes to its replacement.
                 Ok(Err(_)) => {}
                 Err(_) => return Err(self.timed_out(freshness)),
             }
@@ -221,7 +228,9 @@ impl WorkerHandle {
         Err(ReadError::Unavailable)
     }
 
-    /// The error of a read without an answer. It may have waited for the leader or the source behind reads with a later deadline.
+    /// Returns the error for a read that got no response in time.
+    ///
+    /// The read may have shared its wait for the leader, or for the source of a standby, with reads that have a later deadline.
     fn timed_out(&self, freshness: Freshness) -> ReadError {
         match freshness.consistency {
             Consistency::Linearizable | Consistency::Lease => {
@@ -231,8 +240,9 @@ impl WorkerHandle {
         }
     }
 
-    /// A read that needs neither to wait nor the disk is answered here, which saves the message and a turn of the event
-    /// loop. It still requires a live store actor.
+    /// Serves a read that needs neither a read barrier nor the disk, which saves a message and a turn of the event loop.
+    ///
+    /// Returns `None` if the read must go to the `StoreActor`. That includes the time in which the actor is being restarted.
     fn read_without_message(
         &self,
         key: &Key,
@@ -256,18 +266,20 @@ impl WorkerHandle {
         request: PageRequest,
         deadline: Instant,
     ) -> Result<(Listing, Page), ReadError> {
-        let _timer = self.state.time_read(if let ScanFrom::Now(wanted) = &from {
-            wanted.consistency
-        } else {
-            Consistency::Stale
-        });
+        let consistency = match &from {
+            ScanFrom::Now(wanted) => wanted.consistency,
+            // A later page comes from the view of the first one, so it waits for no leader.
+            ScanFrom::Listing(_) => Consistency::Stale,
+        };
+        let _timer = self.state.time_read(consistency);
         let scan = Scan { from, request, deadline, flow: Flow::current() };
         for _ in 0..READ_ATTEMPTS_MAX {
             let Some(request) = self.registry.request(&self.store, scan.clone(), deadline).await else {
                 break;
             };
-            match timeout_at((deadline + ANSWER_GRACE).into(), request).await {
-                Ok(Ok(answer)) => return answer.into_result(),
+            match timeout_at((deadline + RESPONSE_GRACE).into(), request).await {
+                Ok(Ok(timed)) => return timed.into_result(),
+                // The actor has failed. The next attempt goes to its replacement.
                 Ok(Err(_)) => {}
                 Err(_) => {
                     return Err(match scan.from {
@@ -282,12 +294,12 @@ impl WorkerHandle {
         Err(ReadError::Unavailable)
     }
 
-    /// The listings of this node whose clients may ask for another page.
+    /// Returns the listings of this node whose clients may ask for another page.
     pub fn listings(&self) -> &Listings {
         &self.state.listings
     }
 
-    /// Whether a log entry was committed or lost, and the revision of the state that proves it.
+    /// Returns whether a log entry was committed or lost, and the revision of the state that proves it.
     pub async fn commit_status(
         &self,
         entry: LogId,
@@ -299,7 +311,7 @@ impl WorkerHandle {
         Ok((replica.commit_status(entry), revision))
     }
 
-    /// Waits until the local keys are as fresh as wanted, and returns their revision. A following cluster may have to ask its source.
+    /// Waits until the local keys are as fresh as `freshness` demands, and returns their revision. A standby may have to ask its source.
     pub async fn read_barrier(&self, freshness: Freshness, deadline: Instant) -> Result<Revision, ReadError> {
         self.local_read_barrier(freshness, deadline).await?;
         let barrier = self.state.barrier().ok_or(ReadError::Unavailable)?;
@@ -307,8 +319,9 @@ impl WorkerHandle {
         Ok(barrier.replica.store().revision())
     }
 
-    /// The tokens, users and roles that backups take from the local store, with their secret, which a cluster in etcd's
-    /// place lacks. `None` in a cluster without security, or before all its members can read such backups.
+    /// Returns the tokens, users and roles of the local store for a backup, and the cluster secret. In etcd mode there is no secret.
+    ///
+    /// Returns `None` in a cluster without security, and until all members can read backups with credentials.
     pub fn saved_credentials(&self) -> Option<(RecentCredentials, Option<ClusterSecret>)> {
         let (secret, needed) = match &self.state.options.cluster_secrets {
             Some(secrets) => (Some(secrets.current().clone()), version::SAVED_CREDENTIALS),
@@ -319,7 +332,8 @@ impl WorkerHandle {
         (self.cluster_version() >= needed).then_some((recent, secret))
     }
 
-    /// Like [`WorkerHandle::read_barrier`], for what must work without the source of a following cluster: tokens, members, probes, backups.
+    /// Like [`WorkerHandle::read_barrier`], but never asks the source of a standby. Tokens, members, probes and backups use it, because
+    /// they must work without the source.
     pub async fn local_read_barrier(
         &self,
         freshness: Freshness,
@@ -330,13 +344,17 @@ impl WorkerHandle {
             let _timer = self.state.time_read(freshness.consistency);
             let message = ReadIndex { freshness, deadline };
             let request = self.registry.request(&self.registry.raft, message, deadline).await;
-            let answer = timeout_at((deadline + ANSWER_GRACE).into(), request.ok_or(ReadError::Unavailable)?);
-            answer.await.map_err(|_| ReadError::NoLeader)?.map_err(|_| ReadError::Unavailable)??;
+            let request = request.ok_or(ReadError::Unavailable)?;
+            match timeout_at((deadline + RESPONSE_GRACE).into(), request).await {
+                Ok(Ok(result)) => result?,
+                Ok(Err(_)) => return Err(ReadError::Unavailable),
+                Err(_) => return Err(ReadError::NoLeader),
+            }
         }
         Ok(replica.store().revision())
     }
 
-    /// Adds a node to the cluster. Idempotent.
+    /// Adds a node to the cluster. The request can be repeated safely.
     pub async fn join(&self, request: JoinRequest, deadline: Instant) -> Result<JoinReply, AdminError> {
         self.administer(move |replica| replica.join(request, deadline), deadline).await
     }
@@ -363,40 +381,41 @@ impl WorkerHandle {
         let message = Administer { request, deadline };
         let request = self.registry.request(&self.registry.raft, message, deadline).await;
         match timeout_at(deadline.into(), request.ok_or(AdminError::Unavailable)?).await {
-            Ok(Ok(answer)) => answer,
-            // It may have been carried out.
+            Ok(Ok(result)) => result,
+            // In both of these cases, the request may have been carried out.
             Ok(Err(_)) => Err(AdminError::Unknown { reason: "the raft node actor failed".into() }),
             Err(_) => Err(AdminError::Unknown { reason: "timed out".into() }),
         }
     }
 
-    /// The leader that this node knows; none until consensus has started. Cheap.
+    /// Returns the leader that this node knows, which is none until consensus has started. The call is cheap.
     pub fn leadership(&self) -> Arc<Leadership> {
         self.state.replica().map(|replica| replica.leadership()).unwrap_or_default()
     }
 
-    /// Whether this node has the data that the cluster had when it joined.
+    /// Returns whether this node has the data that the cluster had when the node joined.
     pub fn has_initial_data(&self) -> bool {
         let replica = self.state.replica();
         replica.is_some_and(|replica| replica.consensus().is_none_or(Consensus::has_applied_own_join))
     }
 
-    /// The local store's revision; 0 until consensus has started. Cheap.
+    /// Returns the revision of the local store, which is 0 until consensus has started. The call is cheap.
     pub fn revision(&self) -> Revision {
         self.state.store().map_or(0, |store| store.revision())
     }
 
-    /// Where the member with this name serves etcd clients, as far as this node knows.
+    /// Returns the address at which the named member serves etcd clients, as far as this node knows.
     pub fn etcd_address(&self, name: &str) -> Option<String> {
         self.state.store()?.etcd_address(name)
     }
 
-    /// The status of this node and its view of the cluster. Needs no quorum, and answers even if actors hang.
+    /// Returns the status of this node and its view of the cluster. This needs no quorum, and returns even if actors hang.
     pub async fn status(&self) -> NodeStatus {
-        let (state, registry) = (&self.state, &self.registry);
+        let state = &self.state;
+        let registry = &self.registry;
         let (cluster, replication, health) = futures::join!(
-            answer_soon(registry.raft.send(GetStatus)),
-            answer_soon(registry.dispatcher.send(GetReplicationStatus)),
+            response_in_time(registry.raft.send(GetStatus)),
+            response_in_time(registry.dispatcher.send(GetReplicationStatus)),
             self.health(),
         );
         let replica = state.replica();
@@ -424,13 +443,13 @@ impl WorkerHandle {
     }
 
     pub(crate) async fn health(&self) -> HealthReport {
-        match answer_soon(self.registry.health.send(GetHealth)).await {
+        match response_in_time(self.registry.health.send(GetHealth)).await {
             Some(report) => Arc::unwrap_or_clone(report),
             None => self.state.health_report(),
         }
     }
 
-    /// The latest events of this node.
+    /// Returns the latest events of this node.
     pub fn events(&self) -> &EventRing {
         &self.state.events
     }
@@ -443,24 +462,24 @@ impl WorkerHandle {
         self.state.options.fault_injection
     }
 
-    /// Makes something fail. Returns the fault if it lasts and can be cleared.
+    /// Injects a fault. Returns the fault if it lasts and can be cleared.
     pub async fn inject_fault(&self, request: FaultRequest) -> Result<Option<ActiveFault>, FaultError> {
         fault_injection::inject(&self.state, &self.registry.supervisor, request).await
     }
 
-    /// The faults that can be cleared, oldest first.
+    /// Returns the faults that can be cleared, oldest first.
     pub fn active_faults(&self) -> Vec<ActiveFault> {
         self.state.options.faults.active()
     }
 
-    /// Clears one fault, or all. Returns how many.
+    /// Clears the fault with this id, or all faults if there is no id. Returns how many were cleared.
     pub fn clear_faults(&self, id: Option<u64>) -> usize {
         self.state.faults.clear(&self.state.events, id)
     }
 }
 
-/// The answer, unless the actor is missing or slow.
-async fn answer_soon<T, M>(
+/// Returns an actor's response, or `None` if the actor is missing or takes longer than [`STATUS_TIMEOUT`].
+async fn response_in_time<T, M>(
     request: Result<impl Future<Output = Result<T, MailboxError>>, NoActor<M>>,
 ) -> Option<T> {
     timeout(STATUS_TIMEOUT, request.ok()?).await.ok()?.ok()

@@ -1,4 +1,4 @@
-//! What work costs, in bytes: those that it moves, and a fixed number for each key that it touches.
+//! Estimates what work costs, in bytes: the bytes that it moves, and a fixed number for each key that it touches.
 
 use vaultdb_kv::transaction::{Operation, Txn};
 use vaultdb_kv::{Command, KeySet, Write};
@@ -33,7 +33,7 @@ fn keys_of_txn(txn: &Txn, replica: &dyn Replica) -> u64 {
     let written = txn.operations().map(|operation| match operation {
         Operation::Delete { keys, .. } => estimate(keys),
         Operation::Set { .. } | Operation::Increment { .. } => 1,
-        // Only the node that answers runs the reads.
+        // Reads cost nothing here, because only the node that responds runs them.
         Operation::Get(_) | Operation::Txn(_) => 0,
     });
     written.chain(txn.comparisons().map(|compare| estimate(&compare.keys))).sum()

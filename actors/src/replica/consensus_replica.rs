@@ -37,7 +37,7 @@ fn store_error(error: StorageError) -> ReadError {
     ReadFailure::from(error).into()
 }
 
-/// A write that is durable on the leader, but not applied yet.
+/// Converts the outcome of a write that is durable on the leader but not applied yet. Only its log id is known.
 fn accepted(outcome: Result<LogId, ProposeError>) -> Result<Committed, ProposeError> {
     let applied = Applied { revision: 0, result: ApplyResult::None };
     outcome.map(|log_id| Committed { log_id, applied })
@@ -89,6 +89,7 @@ impl Replica for ConsensusReplica {
     fn replicate(&self, batch: Batch) -> BoxFuture<'static, Outcomes> {
         let consensus = self.consensus.clone();
         let Batch { commands, ack, leader, since, deadline } = batch;
+        // `leader` is `None` if this node leads. Otherwise the batch is forwarded.
         match (ack, leader) {
             (Ack::Majority, None) => {
                 async move { consensus.propose(commands, since, deadline).await }.boxed()

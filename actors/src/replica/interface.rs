@@ -1,5 +1,4 @@
-//! What the actors need of consensus and the store, as an object-safe trait, so that a test can replace a whole
-//! cluster.
+//! Defines what the actors need of consensus and the store. It is an object-safe trait, so that a test can replace a whole cluster.
 //!
 //! Invariant: every future returned here ends by its deadline, and an outcome never claims more than is known.
 
@@ -19,23 +18,23 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::{CommitStatus, LogId, Lookup, StateMachine, StoreStats};
 
-/// When a write is answered.
+/// The point at which a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ack {
-    /// Once it is committed and applied.
+    /// The write is acknowledged once it is committed, and applied on the leader.
     Majority,
-    /// Once it is durable in the leader's own log.
+    /// The write is acknowledged once it is durable in the leader's own log.
     Leader,
 }
 
-/// Commands that are replicated and answered together.
+/// Commands that are replicated and acknowledged together.
 #[derive(Debug)]
 pub struct Batch {
     pub commands: Vec<Arc<Command>>,
     pub ack: Ack,
-    /// The leader to forward to, which does not forward the batch again; `None` if this node leads.
+    /// The leader to forward the batch to, or `None` if this node leads. The leader does not forward the batch again.
     pub leader: Option<NodeId>,
-    /// When the batch left the queue, for the metrics.
+    /// The time at which the batch left the queue. Only the metrics use it.
     pub since: Instant,
     pub deadline: Instant,
 }
@@ -48,78 +47,80 @@ pub type AdminFuture<T> = BoxFuture<'static, Result<T, AdminError>>;
 /// The local store as it was at one revision, whatever is written meanwhile. Dropping it does not block.
 pub trait View: Send + Sync + 'static {
     fn revision(&self) -> Revision;
-    /// The last log entry applied to this state; `None` before the first.
+    /// Returns the last log entry that was applied to this state, or `None` before the first.
     fn log_id(&self) -> Option<LogId>;
-    /// May read the disk: call it on a blocking thread.
+    /// Reads one page. This may read the disk, so call it on a blocking thread.
     fn page(&self, request: &PageRequest) -> Result<Page, ReadError>;
-    /// See [`vaultdb_storage::View::leases`]. Call it on a blocking thread, too.
+    /// See [`vaultdb_storage::View::leases`]. Call it on a blocking thread.
     fn leases(&self, after: Option<LeaseId>, leases_max: usize) -> Result<Vec<Lease>, ReadError>;
-    /// See [`vaultdb_storage::View::blobs`]. Call it on a blocking thread, too.
+    /// See [`vaultdb_storage::View::blobs`]. Call it on a blocking thread.
     fn blobs(&self, ids: &[BlobId]) -> Result<Vec<Value>, ReadError>;
 }
 
-/// How long data has been waiting to be written to disk; zero if none waits.
+/// How long data has been waiting to be written to disk. A time is zero if no data waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DiskWait {
-    /// Since the Raft log last made anything durable.
+    /// The time since the Raft log last made anything durable.
     pub log: Duration,
-    /// Since the oldest applied write that is not in the storage engine yet.
+    /// The age of the oldest applied write that is not in the storage engine yet.
     pub store: Duration,
 }
 
-/// A node's consensus and the store that it feeds. Usable from any thread. What does not return a future answers from
-/// memory, unless it says otherwise.
+/// A node's consensus and the store that it feeds. Any thread can use it.
+///
+/// A method that does not return a future reads only memory, unless its comment says otherwise.
 pub trait Replica: Send + Sync + 'static {
-    /// The local store. Keys, tokens and statistics are read through the methods below, in which tests inject faults.
+    /// Returns the local store. Read keys, tokens and statistics through the methods below, in which tests inject faults.
     fn store(&self) -> &StateMachine;
-    /// For the questions about peers that no test replaces. `None` in tests without consensus.
+    /// Returns consensus itself, for the queries about peers that no test replaces. It is `None` in tests without consensus.
     fn consensus(&self) -> Option<&Consensus>;
     fn leadership(&self) -> Arc<Leadership>;
     fn subscribe_leadership(&self) -> watch::Receiver<Arc<Leadership>>;
-    /// For how long this node has looked for a leader with a majority; zero while it has one.
+    /// Subscribes to the time for which this node has looked for a leader with a majority. It is zero while there is one.
     fn leaderless(&self) -> watch::Receiver<Duration>;
+    /// Proposes a batch on this node, or forwards it to the leader that the batch names.
     fn replicate(&self, batch: Batch) -> BoxFuture<'static, Outcomes>;
-    /// Whether a log entry was committed or lost, as far as this node has applied the log.
+    /// Returns whether a log entry was committed or lost, as far as this node has applied the log.
     fn commit_status(&self, entry: LogId) -> CommitStatus;
-    /// Whether the local store can be read now.
+    /// Returns whether the local store can be read now, without a read barrier.
     fn is_fresh(&self, wanted: &Freshness) -> bool;
     /// Waits until the local store is as fresh as wanted.
     fn read_barrier(&self, wanted: Freshness, deadline: Instant)
         -> BoxFuture<'static, Result<(), ReadError>>;
     fn join(&self, request: JoinRequest, deadline: Instant) -> AdminFuture<JoinReply>;
-    /// Returns the new leader's name.
+    /// Transfers leadership, and returns the name of the new leader.
     fn transfer_leader(&self, to: Option<String>, deadline: Instant) -> AdminFuture<String>;
     fn change_member(&self, order: MemberOrder, deadline: Instant) -> AdminFuture<MemberReply>;
     fn status(&self) -> ClusterStatus;
     /// Resolves with the reason when consensus has stopped for good.
     fn failed(&self) -> BoxFuture<'static, String>;
-    /// The access tokens of the local store. Cheap enough for each request.
+    /// Returns the access tokens of the local store. This is cheap enough for each request.
     fn tokens(&self) -> Arc<Tokens>;
+    /// Looks a key up without reading the disk.
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError>;
-    /// May read the disk: call it on a blocking thread.
+    /// Looks a key up. This may read the disk, so call it on a blocking thread.
     fn get(&self, key: &Key) -> Result<Option<Versioned>, ReadError>;
-    /// The local store as it is now, with every write applied before the call, or as it was at a revision. May wait for the disk:
-    /// call it on a blocking thread.
+    /// Returns a view of the local store at a revision. Without a revision, the view has every write that was applied before the call. This
+    /// may wait for the disk, so call it on a blocking thread.
     fn view(&self, revision: Option<Revision>) -> Result<Box<dyn View>, ReadError>;
-    /// Asks the leader for the time of a lease, which begins anew with `renew`.
+    /// Asks the leader for the remaining time of a lease. With `renew`, that time starts again.
     fn lease_time(
         &self,
         id: LeaseId,
         renew: bool,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<LeaseTime, ReadError>>;
-    /// Changes whenever the local store may have a new revision.
+    /// Returns a receiver that is notified whenever the local store may have a new revision.
     fn subscribe_applied(&self) -> watch::Receiver<u64>;
-    /// Changes the local state as a flipped bit would. Only for fault injection. May wait for the disk: call it on a
-    /// blocking thread.
+    /// Changes the local state as a flipped bit would, for fault injection. This may wait for the disk, so call it on a blocking thread.
     fn flip_state(&self) -> Result<(), ReadError>;
-    /// Time that writes spend in each stage. Recording never blocks.
+    /// Returns the times that writes spend in each stage. Recording a time never blocks.
     fn stages(&self) -> &Stages;
     fn store_stats(&self) -> StoreStats;
     fn disk_wait(&self) -> DiskWait;
-    /// Cheap enough for each request.
+    /// Returns whether this node is part of a split brain. This is cheap enough for each request.
     fn standing(&self) -> Arc<SplitBrainStatus>;
     fn integrity(&self) -> IntegrityStatus;
-    /// Cheap enough for each request.
+    /// Returns the cluster version. This is cheap enough for each request.
     fn cluster_version(&self) -> u32;
 }

@@ -1,4 +1,4 @@
-//! The writes that wait in the dispatcher. Used on the dispatcher's thread only.
+//! Holds the writes that wait in the dispatcher, and forms batches of them. Only the dispatcher's thread uses a queue.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,21 +17,22 @@ use crate::options::Options;
 use crate::replica::{Ack, Replica};
 use crate::status::ReplicationStatus;
 
-/// No write can pass a batch that was sent, so its cost is limited. A single costlier command is sent alone.
+/// The limit for the cost of a batch. No write can overtake a batch that was sent, so a costly batch would delay all other clients. A
+/// single command with a higher cost is sent alone.
 const BATCH_COST_MAX: u64 = 512 * 1024;
 
-/// Writes with the same acknowledgement, so that a batch is answered at once.
+/// The writes that want the same kind of acknowledgement, so that all writes of a batch complete at the same time.
 pub(crate) struct Queue {
     pub ack: Ack,
     pub replica: Arc<dyn Replica>,
     pub scheduler: Rc<BatchScheduler>,
     options: Options,
     waiting: RefCell<Waiting>,
-    /// Writes admitted and not answered yet, whether they wait or were sent.
+    /// The number of writes that were admitted and have no result yet, whether they wait or were sent.
     pending: Cell<usize>,
     pending_bytes: Cell<usize>,
-    /// Workers that were not woken yet since their callers were answered.
-    answered: RefCell<Vec<Arc<WorkerResults>>>,
+    /// The workers for which results have arrived since the last call of [`Queue::wake_workers`].
+    workers_to_wake: RefCell<Vec<Arc<WorkerResults>>>,
     is_closed: Cell<bool>,
     counters: Arc<Counters>,
 }
@@ -46,18 +47,21 @@ impl Queue {
             scheduler: Rc::default(),
             pending: Cell::default(),
             pending_bytes: Cell::default(),
-            answered: RefCell::default(),
+            workers_to_wake: RefCell::default(),
             is_closed: Cell::default(),
             counters,
         }
     }
 
-    /// At a limit, refuses the writes of whoever has the most. A node that is paused for lack of disk space refuses all changes of keys.
+    /// Adds the writes to the queue, or refuses them.
+    ///
+    /// A full queue refuses the writes of the client that has the most in it. A node that is paused for lack of disk space refuses all
+    /// changes of keys.
     pub fn admit(&self, writes: Vec<QueuedWrite>) {
         for queued in writes {
             if let Err(refusal) = self.check_admission(&queued.write) {
                 self.counters.count_failed();
-                self.reply(queued, Err(refusal));
+                self.post_result(queued, Err(refusal));
                 continue;
             }
             self.pending.set(self.pending.get() + 1);
@@ -69,29 +73,33 @@ impl Queue {
         self.wake_workers();
     }
 
+    /// Decides whether a write may enter the queue. It may displace waiting writes, which then fail as overloaded.
     fn check_admission(&self, write: &PendingWrite) -> Result<(), WriteError> {
-        while self.pending.get() >= self.options.pending_commands_max
-            || self.pending_bytes.get() + write.bytes > self.options.shares.pending_bytes
-        {
+        while !self.has_room_for(write) {
             let displaced = self.waiting.borrow_mut().displace(write).ok_or(WriteError::Overloaded)?;
-            self.answer(displaced, Err(WriteError::Overloaded));
+            self.complete(displaced, Err(WriteError::Overloaded));
         }
         self.check_room_for_lease(&write.command)?;
-        // The others could commit the write, but this node would not apply it. So the client is better off with another node.
+        // The other nodes could commit the write, but a paused node would not apply it. So the client should use another node.
+        let changes_keys = || write.command.grows() || write.command.delete_count() > 0;
         match self.options.disk_budget.pause() {
-            Some(shortage) if write.command.grows() || write.command.delete_count() > 0 => {
-                Err(WriteError::OutOfSpace(shortage))
-            }
+            Some(shortage) if changes_keys() => Err(WriteError::OutOfSpace(shortage)),
             _ => Ok(()),
         }
     }
 
-    /// Grants that are on their way are not counted. They are few, since the pending writes are limited.
+    fn has_room_for(&self, write: &PendingWrite) -> bool {
+        self.pending.get() < self.options.pending_commands_max
+            && self.pending_bytes.get() + write.bytes <= self.options.shares.pending_bytes
+    }
+
+    /// Refuses a new lease if this node's memory for leases is used up.
+    ///
+    /// Grants that are not applied yet are not counted. They are few, because the number of pending writes is limited.
     fn check_room_for_lease(&self, command: &Command) -> Result<(), WriteError> {
         let leases_max = self.options.shares.leases;
-        if command.adds_lease(|id| self.replica.store().leases().get(id).is_some())
-            && self.replica.store().leases().count() >= leases_max
-        {
+        let adds_lease = command.adds_lease(|id| self.replica.store().leases().get(id).is_some());
+        if adds_lease && self.replica.store().leases().count() >= leases_max {
             let reason = format!(
                 "this node is at its limit of {leases_max} leases for a memory budget of {} MiB: revoke some, or give all nodes more memory (memory_bytes_max)",
                 self.options.memory.bytes >> 20
@@ -101,23 +109,24 @@ impl Queue {
         Ok(())
     }
 
-    fn reply(&self, queued: QueuedWrite, result: WriteResult) {
+    /// Leaves the result with the caller's worker, and notes that the worker must be woken.
+    fn post_result(&self, queued: QueuedWrite, result: WriteResult) {
         let results = queued.answer(result);
-        let mut answered = self.answered.borrow_mut();
-        // There are as many as web workers, so the search is short.
-        if !answered.iter().any(|known| Arc::ptr_eq(known, &results)) {
-            answered.push(results);
+        let mut workers = self.workers_to_wake.borrow_mut();
+        // The list has at most one item for each worker, so the search is short.
+        if !workers.iter().any(|known| Arc::ptr_eq(known, &results)) {
+            workers.push(results);
         }
     }
 
-    /// Wakes each worker once for all answers since the last call.
+    /// Wakes each worker once for all its results since the last call.
     pub fn wake_workers(&self) {
-        for results in self.answered.take() {
+        for results in self.workers_to_wake.take() {
             results.wake_worker();
         }
     }
 
-    /// Drops the waiting writes. Must not panic, because it runs while a panic of the dispatcher unwinds.
+    /// Drops the waiting writes. This must not panic, because it runs while a panic of the dispatcher unwinds.
     pub fn close(&self) {
         self.is_closed.set(true);
         if let Ok(mut waiting) = self.waiting.try_borrow_mut() {
@@ -126,7 +135,7 @@ impl Queue {
     }
 
     pub fn has_work(&self) -> bool {
-        // Called while a panic unwinds, too.
+        // This is also called while a panic unwinds, when the writes may still be borrowed.
         !self.is_closed.get() && self.waiting.try_borrow().is_ok_and(|waiting| waiting.len() > 0)
     }
 
@@ -151,8 +160,9 @@ impl Queue {
             let Some(queued) = waiting.pop_if(fits) else { break };
             let is_first_attempt = !queued.write.was_refused();
             if queued.write.is_too_late_for(term, now) {
-                self.answer_expired(queued);
+                self.expire(queued);
             } else if queued.write.mark_sent() {
+                // A repeated attempt must not count the wait and the cost a second time.
                 if is_first_attempt {
                     let waited = now.saturating_duration_since(queued.write.arrived);
                     stages.record(Stage::Queue, waited);
@@ -164,11 +174,13 @@ impl Queue {
                 commands.push(queued.write.command.clone());
                 batch.push(queued);
             } else {
+                // The caller has given up, so the write is not sent and needs no result.
                 self.forget(&queued.write);
             }
         }
         self.tell_scheduler(waiting.len());
         self.wake_workers();
+        debug_assert_eq!(batch.len(), commands.len(), "outcomes are matched to writes by their position");
         (batch, commands)
     }
 
@@ -177,37 +189,48 @@ impl Queue {
         let is_over = |queued: &QueuedWrite| now >= queued.write.deadline || queued.write.is_abandoned();
         let over = self.waiting.borrow_mut().remove_all(is_over);
         for queued in over {
-            self.answer_expired(queued);
+            self.expire(queued);
         }
         self.wake_workers();
     }
 
-    /// Puts definitely refused writes back.
+    /// Returns writes that are certainly in no log to the queue, so that they are sent again. Abandoned writes are dropped.
     pub fn put_back(&self, refused: Vec<QueuedWrite>) {
-        let is_awaited = |queued: &QueuedWrite| queued.write.mark_refused() && !self.is_closed.get();
-        let (awaited, abandoned): (Vec<_>, Vec<_>) = refused.into_iter().partition(is_awaited);
-        abandoned.iter().for_each(|queued| self.forget(&queued.write));
+        let mut awaited = Vec::new();
+        let mut abandoned = Vec::new();
+        for queued in refused {
+            let caller_waits = queued.write.mark_refused();
+            if caller_waits && !self.is_closed.get() {
+                awaited.push(queued);
+            } else {
+                abandoned.push(queued);
+            }
+        }
+        for queued in &abandoned {
+            self.forget(&queued.write);
+        }
         self.waiting.borrow_mut().put_back(awaited);
     }
 
-    /// [`Queue::wake_workers`] must be called after the last answer of a batch.
-    pub fn answer(&self, queued: QueuedWrite, result: WriteResult) {
+    /// Ends an admitted write with its result. [`Queue::wake_workers`] must be called after the last write of a batch.
+    pub fn complete(&self, queued: QueuedWrite, result: WriteResult) {
         match (&result, self.ack) {
             (Ok(_), Ack::Majority) => self.counters.count_committed(),
-            // Not known to be committed yet.
+            // The write is durable on the leader, but it is not known to be committed yet.
             (Ok(_), Ack::Leader) => {}
             (Err(_), Ack::Majority | Ack::Leader) => self.counters.count_failed(),
         }
         self.forget(&queued.write);
-        self.reply(queued, result);
+        self.post_result(queued, result);
     }
 
-    /// The write was not sent since it was last refused, so it is certainly not applied.
-    fn answer_expired(&self, queued: QueuedWrite) {
+    /// Fails a write whose time is up. It was never sent, or was refused each time, so it is certainly not applied.
+    fn expire(&self, queued: QueuedWrite) {
         let no_leader = queued.write.was_refused() || self.replica.leadership().leader.is_none();
-        self.answer(queued, Err(if no_leader { WriteError::NoLeader } else { WriteError::Overloaded }));
+        self.complete(queued, Err(if no_leader { WriteError::NoLeader } else { WriteError::Overloaded }));
     }
 
+    /// Stops counting a write as pending.
     fn forget(&self, write: &PendingWrite) {
         self.pending.set(self.pending.get().saturating_sub(1));
         self.pending_bytes.set(self.pending_bytes.get().saturating_sub(write.bytes));
@@ -221,10 +244,10 @@ impl Queue {
     }
 }
 
-/// The order in which waiting writes are sent. Those of one connection keep the order of their arrival.
+/// The waiting writes, in the order in which they are sent. The writes of one connection keep the order of their arrival.
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// These have had their turn, and a leader has refused them. They go first.
+    /// These writes were sent and refused. They have had their turn in the fair queue, so they go first.
     refused: VecDeque<QueuedWrite>,
     unsent: FairQueue<QueuedWrite>,
 }
@@ -238,20 +261,24 @@ impl Waiting {
         self.unsent.push(&queued.write.flow.clone(), queued.write.cost, queued);
     }
 
-    /// The writes of a later or an earlier batch may be back already.
+    /// Adds refused writes. Those of a later or an earlier batch may be back already, so all are sorted by their arrival.
     pub fn put_back(&mut self, refused: Vec<QueuedWrite>) {
-        refused.into_iter().rev().for_each(|queued| self.refused.push_front(queued));
+        for queued in refused.into_iter().rev() {
+            self.refused.push_front(queued);
+        }
         self.refused.make_contiguous().sort_by_key(|queued| queued.write.arrived);
     }
 
+    /// Takes the next write if `is_wanted` accepts it.
     pub fn pop_if(&mut self, is_wanted: impl FnOnce(&QueuedWrite) -> bool) -> Option<QueuedWrite> {
-        match self.refused.front() {
-            Some(first) => is_wanted(first).then(|| self.refused.pop_front())?,
-            None => self.unsent.pop_if(is_wanted),
+        let Some(first) = self.refused.front() else { return self.unsent.pop_if(is_wanted) };
+        if !is_wanted(first) {
+            return None;
         }
+        self.refused.pop_front()
     }
 
-    /// See [`FairQueue::displace`].
+    /// Takes the write that must make room for `newcomer`, if there is one. See [`FairQueue::displace`].
     pub fn displace(&mut self, newcomer: &PendingWrite) -> Option<QueuedWrite> {
         self.unsent.displace(&newcomer.flow, newcomer.cost)
     }

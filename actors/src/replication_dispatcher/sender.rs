@@ -207,7 +207,7 @@ fn settle(
             Some(Err(ProposeError::Following { reason })) => Err(WriteError::Following { reason }),
             None => Err(WriteError::unknown("consensus did not respond")),
         };
-        queue.answer(queued, result);
+        queue.complete(queued, result);
     }
     // Only then is it known here when the writes were applied.
     if let (Some(index), true, Ack::Majority) = (last_index, is_leader, queue.ack) {

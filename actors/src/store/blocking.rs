@@ -15,7 +15,7 @@ use crate::fairness::stopwatch::{self, Phase};
 use crate::fairness::{FairSemaphore, Flow};
 use crate::replica::Replica;
 
-/// Tries `read` on this thread first.
+/// Runs `read` on this thread, and again on the blocking pool if it needs the disk.
 pub(crate) async fn read_history<T: Send + 'static>(
     replica: &Arc<dyn Replica>,
     permits: &FairSemaphore,
@@ -26,11 +26,11 @@ pub(crate) async fn read_history<T: Send + 'static>(
         Err(ReadFailure::NeedsDisk) => {}
         done => return Ok(done?),
     }
-    // Boxed, which keeps the futures of quick reads small.
+    // The future is boxed, so that the futures of reads from memory stay small.
     Box::pin(scan_history(replica, permits, deadline, read)).await
 }
 
-/// Reads on the blocking pool. Dropping the future stops the scan.
+/// Runs `read` on the blocking pool. Dropping the future stops the scan.
 pub(crate) async fn scan_history<T: Send + 'static>(
     replica: &Arc<dyn Replica>,
     permits: &FairSemaphore,
@@ -39,22 +39,27 @@ pub(crate) async fn scan_history<T: Send + 'static>(
 ) -> Result<T, ReadError> {
     let flow = Flow::current();
     let permit = acquire(permits, flow.expected_scan_cost(), 1, deadline.at()).await?;
-    let progress = StopOnDrop(Arc::default(), flow);
+    let guard = StopOnDrop { progress: Arc::default(), flow };
     let replica = replica.clone();
-    let reported = progress.0.clone();
+    let reported = guard.progress.clone();
     let scan = run(permit, move || Ok(read(&replica.store().history(true)?.reporting(reported))?));
-    while_progressing(scan, || progress.0.steps(), deadline).await
+    while_progressing(scan, || guard.progress.steps(), deadline).await
 }
 
-struct StopOnDrop(Arc<ScanProgress>, Flow);
+/// Stops a scan when it is dropped, and charges the client for the steps that the scan has made.
+struct StopOnDrop {
+    progress: Arc<ScanProgress>,
+    flow: Flow,
+}
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        self.0.stop();
-        self.1.count_scan(self.0.steps());
+        self.progress.stop();
+        self.flow.count_scan(self.progress.steps());
     }
 }
 
+/// Waits for a scan. Each time the deadline passes, it is renewed if it allows that and `steps` has changed.
 async fn while_progressing<T>(
     scan: impl std::future::Future<Output = Result<T, ReadError>>,
     steps: impl Fn() -> u64,
@@ -69,13 +74,19 @@ async fn while_progressing<T>(
         }
         let now = Instant::now();
         until = deadline.renewed(now).at();
-        if until <= now || std::mem::replace(&mut seen, steps()) == seen {
+        if until <= now {
             return Err(ReadError::TimedOut);
         }
+        let made = steps();
+        let has_stalled = made == seen;
+        if has_stalled {
+            return Err(ReadError::TimedOut);
+        }
+        seen = made;
     }
 }
 
-/// Reads on the blocking pool, when a permit is free. `late` is the error of a read that has begun, but not ended in time.
+/// Runs `read` on the blocking pool once a permit is free. `late` is the error for a read that has begun, but not ended in time.
 pub(crate) async fn read_disk<T: Send + 'static>(
     permits: &FairSemaphore,
     cost: u64,
@@ -87,7 +98,7 @@ pub(crate) async fn read_disk<T: Send + 'static>(
     timeout_at(deadline.into(), run(permit, read)).await.unwrap_or(Err(late))
 }
 
-/// `memory` has one permit for each byte, and at least `bytes`.
+/// Reserves memory for a response. `memory` has one permit for each byte, and its total must be at least `bytes`.
 pub(crate) async fn reserve(
     memory: &FairSemaphore,
     bytes: usize,
@@ -109,8 +120,10 @@ async fn acquire(
         .map_err(|_| ReadError::Overloaded)
 }
 
-/// The permit is held while the blocking thread is busy, even if the caller has given up, and then until this worker takes the
-/// result, so that results do not pile up while it is busy.
+/// Runs `read` on the blocking pool.
+///
+/// The permit is held while the blocking thread is busy, even if the caller has given up. It is then held until this worker takes the
+/// result, so that results do not pile up while the worker is busy.
 async fn run<T: Send + 'static>(
     permit: OwnedSemaphorePermit,
     read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
@@ -122,7 +135,7 @@ async fn run<T: Send + 'static>(
     }
 }
 
-/// Called before a page that is not the first. Leaves it at least half of its time.
+/// Delays a later page of a listing while the latency of writes suffers. The page keeps at least half of its remaining time.
 pub(crate) async fn yield_to_writes(replica: &dyn Replica, deadline: Instant) {
     let now = Instant::now();
     let delay = replica.stages().bulk.delay(now).min(deadline.saturating_duration_since(now) / 2);
@@ -132,7 +145,7 @@ pub(crate) async fn yield_to_writes(replica: &dyn Replica, deadline: Instant) {
     }
 }
 
-/// Runs a read that counts as bulk work.
+/// Runs a read, and records its duration as bulk work. That determines the delays of [`yield_to_writes`].
 pub(crate) fn as_bulk_work<T>(replica: &dyn Replica, read: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let done = read();

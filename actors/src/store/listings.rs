@@ -1,6 +1,6 @@
-//! Listings that continue on another page. Each keeps a view of the store, open for its client from page to page.
+//! Keeps the listings that continue on another page. Each holds a view of the store open for its client from page to page.
 //!
-//! Shared by all web workers. Invariant: a view is dropped when its listing ends, and their number is limited.
+//! All workers share the listings. Invariant: a view is dropped when its listing ends, and the number of views is limited.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -19,9 +19,9 @@ use crate::replica::View;
 pub const LISTING_IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a listing is kept after its last page, in case the client did not receive it.
 const LAST_PAGE_IDLE_MAX: Duration = Duration::from_secs(5);
-/// Most listings that wait for a request; the one that ends first makes room for a new one.
+/// The limit for listings that wait for a request. At the limit, the one that would end first makes room for a new one.
 pub const PAGED_LISTINGS_MAX: usize = 64;
-/// Backups that may be streamed beyond that limit, so that other streams cannot prevent one.
+/// The number of backups that may be streamed beyond the limit for streamed listings, so that other streams cannot prevent a backup.
 pub const BACKUP_STREAMS_RESERVED: usize = 8;
 
 /// A query on one state of the store. Clones share the view.
@@ -46,12 +46,12 @@ impl Listing {
         Self(Arc::new(Inner { view, query, consistency }))
     }
 
-    /// Revision of the state that all pages are read from.
+    /// Returns the revision of the state that all pages are read from.
     pub fn revision(&self) -> Revision {
         self.0.view.revision()
     }
 
-    /// The last log entry applied to that state; `None` before the first.
+    /// Returns the last log entry that was applied to that state, or `None` before the first.
     pub fn log_id(&self) -> Option<LogId> {
         self.0.view.log_id()
     }
@@ -60,12 +60,12 @@ impl Listing {
         &self.0.query
     }
 
-    /// The consistency level with which the listing began.
+    /// Returns the consistency level with which the listing began.
     pub fn consistency(&self) -> Consistency {
         self.0.consistency
     }
 
-    /// May read the disk: call it on a blocking thread.
+    /// Reads one page. This may read the disk, so call it on a blocking thread.
     pub fn page(&self, request: &PageRequest) -> Result<Page, ReadError> {
         self.0.view.page(request)
     }
@@ -84,7 +84,7 @@ impl Listing {
 /// Identifies a listing on this node until the process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListingId {
-    /// Random number of the process, so that an id from another one matches nothing.
+    /// A random number for this process, so that an id from another process matches nothing.
     pub incarnation: u64,
     pub number: u64,
 }
@@ -122,22 +122,24 @@ impl Default for Listings {
     }
 }
 
-// Views are dropped after the lock is released, because that may take long.
+// Dropping a view may take long. So these methods drop listings only after they have released the lock.
 impl Listings {
     /// Keeps a listing until its client asks for the next page.
     pub fn keep(&self, listing: Listing, now: Instant) -> ListingId {
         let mut open = self.open.lock();
-        let evicted = match open.count(Kind::Paged) < PAGED_LISTINGS_MAX {
-            true => None,
-            false => open.first_to_end(Kind::Paged).and_then(|number| open.by_number.remove(&number)),
-        };
+        let is_full = open.count(Kind::Paged) >= PAGED_LISTINGS_MAX;
+        let mut evicted = None;
+        if is_full {
+            let first = open.first_to_end(Kind::Paged).expect("the limit is not zero");
+            evicted = open.by_number.remove(&first);
+        }
         let number = open.add(listing, Kind::Paged, now);
         drop(open);
         drop(evicted);
         ListingId { incarnation: self.incarnation, number }
     }
 
-    /// Keeps a listing while it is streamed; `None` if `streams_max` listings are.
+    /// Keeps a listing while it is streamed. Returns `None` if `streams_max` listings are streamed already.
     pub fn stream(&self, listing: Listing, streams_max: usize, now: Instant) -> Option<ListingId> {
         let mut open = self.open.lock();
         if open.count(Kind::Streamed) >= streams_max {
@@ -147,7 +149,7 @@ impl Listings {
         Some(ListingId { incarnation: self.incarnation, number })
     }
 
-    /// Returns the listing and keeps it open for longer; `None` if it has ended.
+    /// Returns the listing and keeps it open for longer. Returns `None` if it has ended.
     pub fn resume(&self, id: ListingId, now: Instant) -> Option<Listing> {
         if id.incarnation != self.incarnation {
             return None;
@@ -158,7 +160,7 @@ impl Listings {
         Some(entry.listing.clone())
     }
 
-    /// Called with the last page. The listing is kept for a moment, so that the client can repeat its request.
+    /// Notes that the last page was read. The listing is kept for a moment, so that the client can repeat its request.
     pub fn finish(&self, id: ListingId, now: Instant) {
         if let Some(entry) = self.open.lock().by_number.get_mut(&id.number) {
             entry.ends = now + LAST_PAGE_IDLE_MAX;
