@@ -38,7 +38,7 @@ const PIPELINE_PAGE_BYTES: usize = 1 << 20;
 pub struct Backup {
     pub header: BackupHeader,
     pub has_leases: bool,
-    /// These are read a moment after the revision.
+    /// The credentials, which are read a moment after the revision of the backup.
     credentials: Option<(Arc<Tokens>, Option<ClusterSecret>)>,
     protection: Protection,
     keys: PageStream,
@@ -79,7 +79,8 @@ impl Backup {
         // The first page is the node's own work. Otherwise it would wait for a scan of every other connection of the same caller.
         let first_page = Flow::default().run(keys.begin(worker, Consistency::Stale.into(), deadline));
         let (listing, first) = first_page.await?;
-        let (revision, created_ms) = (listing.revision(), unix_ms());
+        let revision = listing.revision();
+        let created_ms = unix_ms();
         let status = worker.status().await;
         let cluster = status.cluster.ok_or(ReadError::Unavailable)?;
         let LogId { term, index } = listing.log_id().unwrap_or_default();
@@ -107,7 +108,7 @@ impl Backup {
         Ok(Self { header, has_leases, credentials, protection: Protection::Sealed, keys, listing, first })
     }
 
-    /// Without this, they are sealed.
+    /// Chooses how the credentials in the backup are protected. Without this call, they are sealed.
     pub fn with_credentials(self, protection: Protection) -> Self {
         Self { protection, ..self }
     }
@@ -143,8 +144,8 @@ impl Backup {
         Ok(iter([Ok(beginning.into())]).chain(pipeline.stage(frames)))
     }
 
-    /// For a caller that writes the keys in another order. The stream has the leases and keys, and leaves the large values to the
-    /// [`BlobReader`]. Only [`BackupPart::is_last`] tells that the stream is complete.
+    /// Streams the backup for a caller that writes the keys in another order. The stream has the leases and keys, and leaves the large
+    /// values to the [`BlobReader`]. Only [`BackupPart::is_last`] tells that the stream is complete.
     pub fn without_blobs(
         mut self,
         worker: &WorkerHandle,
@@ -174,9 +175,9 @@ impl Backup {
 pub struct BlobReader(Arc<StreamedListing>);
 
 impl BlobReader {
-    /// Blocks while it reads, and while it yields to writes.
+    /// Reads these values. It blocks while it reads, and while it yields to writes.
     ///
-    /// The state expires like an idle listing. Each call keeps it, so a caller that needs no values for a while passes no IDs.
+    /// The state expires like an idle listing, and each call renews it. So a caller that needs no values for a while passes no IDs.
     pub fn read(&self, ids: &[BlobId]) -> io::Result<Vec<Value>> {
         let listing = self.0.resume()?;
         if ids.is_empty() {
@@ -188,7 +189,7 @@ impl BlobReader {
     }
 }
 
-/// The right to overlap the stages of a backup, if the node has the memory. Without it, they take turns on one small page.
+/// The right to overlap the stages of a backup, if the node has the memory. Without it, the stages take turns on one small page.
 struct Pipeline(Option<Rc<OwnedSemaphorePermit>>);
 
 impl Pipeline {
@@ -210,7 +211,7 @@ impl Pipeline {
     }
 }
 
-/// The leases come from the same state as the keys. A moment later, a write may have replaced a key and so ended its lease.
+/// Reads the leases from the same state as the keys. A moment later, a write may have replaced a key and so ended its lease.
 fn lease_pages(
     worker: WorkerHandle,
     streamed: Arc<StreamedListing>,

@@ -1,4 +1,4 @@
-//! Leases, for all front ends. `vaultdb_edge::owned_leases` checks who may use one.
+//! Implements leases for both ports. `vaultdb_edge::owned_leases` checks who may use one.
 
 use std::time::Instant;
 
@@ -13,10 +13,12 @@ use crate::api::transactions::replicate;
 use crate::handle::WorkerHandle;
 use crate::store::blocking;
 
-/// Leases or keys that are read at once. Log entries wait while leases are read.
+/// The limit for leases or keys that are read at once. Log entries may have to wait while leases are read.
 pub const PAGE_ITEMS_MAX: usize = 1_000;
 
-/// A repeated request gets the id of its first attempt. Also returns the revision, which this does not change.
+/// Grants a lease. Returns its id and the current revision, which a grant does not change.
+///
+/// A request that is repeated with the same idempotency key gets the id of its first attempt.
 pub async fn grant(
     worker: &WorkerHandle,
     terms: LeaseTerms,
@@ -53,20 +55,20 @@ async fn replicate_grant(
     }
 }
 
-/// Returns a revision at which all keys of the lease are deleted.
+/// Revokes a lease. Returns a revision at which all its keys are deleted.
 pub async fn revoke(worker: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Revision, TxnError> {
-    let mut part = replicate(worker, Command::RevokeLease { id }, deadline).await?;
-    // The leader deletes parts, too, so it may be the one that finishes.
-    while part.result == (ApplyResult::Revoked { is_complete: false }) {
+    let mut applied = replicate(worker, Command::RevokeLease { id }, deadline).await?;
+    // The keys of a large lease are deleted in batches. The leader deletes batches, too, so it may be the one that finishes.
+    while applied.result == (ApplyResult::Revoked { is_complete: false }) {
         let next = worker.submit(Command::RevokeLease { id }, deadline).await;
-        part = next
+        applied = next
             .map_err(|_| WriteError::unknown("the lease is revoked, but not all its keys are deleted yet"))?
             .applied;
     }
-    Ok(part.revision)
+    Ok(applied.revision)
 }
 
-/// On success the lease lives for at least its TTL after this call began.
+/// Renews a lease. On success, the lease lives for at least its TTL after this call began.
 pub async fn keep_alive(
     worker: &WorkerHandle,
     id: LeaseId,
@@ -85,24 +87,24 @@ pub async fn time_left(
     worker.state().replica_with_history(deadline).await?.lease_time(id, false, deadline).await
 }
 
-/// A linearizable read.
+/// Looks a lease up with a linearizable read.
 pub async fn find(worker: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Lease, ReadError> {
     worker.shared_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     find_stale(worker, id).ok_or(Refusal::LeaseNotFound.into())
 }
 
-/// As far as this node has applied the log.
+/// Looks a lease up in the local store, as far as this node has applied the log.
 pub fn find_stale(worker: &WorkerHandle, id: LeaseId) -> Option<Lease> {
     worker.state().store()?.leases().get(id).cloned()
 }
 
-/// Applies the rules of access to leases to the local state.
+/// Calls `decide` with the rules of access to leases, as they follow from the local state.
 pub fn by_rules<T>(worker: &WorkerHandle, decide: impl FnOnce(LeaseRules<'_>) -> T) -> T {
     let tokens = worker.state().replica().map(|replica| replica.tokens()).unwrap_or_default();
     decide(LeaseRules { tokens: &tokens, mode: worker.mode() })
 }
 
-/// Whether the principal may write all keys that the lease has in the local store.
+/// Returns whether the principal may write all keys that the lease has in the local store.
 pub async fn writes_all_keys(
     worker: &WorkerHandle,
     principal: Principal,
@@ -116,7 +118,7 @@ pub async fn writes_all_keys(
     blocking::read_history(replica, &worker.state().history_reads, deadline.into(), read).await
 }
 
-/// The next leases of the local store, in the order of their ids, without those that are ending.
+/// Returns the next leases of the local store in the order of their ids, without those that are ending.
 pub fn page(worker: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> Vec<Lease> {
     let Some(replica) = worker.state().replica() else { return Vec::new() };
     replica
@@ -129,7 +131,7 @@ pub fn page(worker: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> 
         .collect()
 }
 
-/// The next keys of a lease in the local store, in ascending order.
+/// Returns the next keys of a lease in the local store, in ascending order.
 pub async fn keys(
     worker: &WorkerHandle,
     id: LeaseId,

@@ -1,5 +1,5 @@
-//! What both ports ask of a node beyond single keys. All of it is built on [`WorkerHandle`](crate::WorkerHandle), and runs on the
-//! thread of its caller.
+//! Implements what both ports ask of a node beyond single keys. All of it is built on [`WorkerHandle`](crate::WorkerHandle), and runs on
+//! the thread of its caller.
 
 pub(crate) mod backup;
 pub mod copy;

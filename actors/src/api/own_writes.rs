@@ -17,12 +17,12 @@ pub async fn await_own_writes(worker: &WorkerHandle, deadline: Instant) {
         return;
     }
     let now = Instant::now();
-    // The read itself needs the other half of its time.
-    let give_up =
-        acknowledged.end_of_wait(revision, now).min(now + deadline.saturating_duration_since(now) / 2);
+    // The wait takes at most half of the remaining time, because the read itself needs the rest.
+    let halfway = now + deadline.saturating_duration_since(now) / 2;
+    let give_up = acknowledged.end_of_wait(revision, now).min(halfway);
     if now < give_up {
         let wanted = Freshness { min_revision: Some(revision), ..Consistency::Stale.into() };
-        // After a failure, the read returns the older state.
-        drop(Box::pin(worker.shared_read_barrier(wanted, give_up)).await);
+        // A failure is ignored: the read then returns the older state.
+        let _ = Box::pin(worker.shared_read_barrier(wanted, give_up)).await;
     }
 }

@@ -12,21 +12,21 @@ use crate::node_state::NodeState;
 use crate::store::listings::{Listing, ListingId};
 use crate::store::ScanFrom;
 
-/// Bytes of keys and values that a stream reads from the store at once, and holds in memory.
+/// The size of the keys and values that a stream reads from the store at once, and holds in memory.
 pub(crate) const PAGE_BYTES: usize = 256 * 1024;
-/// Items that a stream reads at once: empty values take more memory than they count.
+/// The limit for the items that a stream reads at once. Items with empty values take more memory than their size shows.
 const PAGE_ITEMS: usize = 4_096;
 
 pub struct PageStream {
     pub query: ListQuery,
     pub items_max: Option<usize>,
-    /// Refuses to stream if this many listings are streamed already.
+    /// The stream is refused if this many listings are streamed already.
     pub streams_max: usize,
     pub encode: EncodeItem,
 }
 
 impl PageStream {
-    /// Reads the first page before the answer begins, so that errors up to then get a proper answer.
+    /// Reads the first page. Call this before the response begins, so that an error can still be reported as one.
     pub async fn begin(
         &self,
         worker: &WorkerHandle,
@@ -38,11 +38,11 @@ impl PageStream {
 
     fn request(&self, after: Option<Key>, bytes_max: usize) -> PageRequest {
         let items_max = self.items_max.unwrap_or(usize::MAX).min(PAGE_ITEMS);
-        let (query, encode) = (self.query.clone(), self.encode);
-        PageRequest { query, after, items_max, bytes_max, encode }
+        let query = self.query.clone();
+        PageRequest { query, after, items_max, bytes_max, encode: self.encode }
     }
 
-    /// Streams all pages from `first` on. After an error, abort the answer, so that no client mistakes a part for the whole.
+    /// Streams all pages from `first` on. After an error, abort the response, so that no client mistakes a part for the whole.
     pub fn pages(
         self,
         worker: &WorkerHandle,
@@ -79,7 +79,13 @@ impl PageStream {
                 Next::Page(page) => page,
                 Next::After(key) => {
                     let read = streamed.read(&worker, stream.request(Some(key), page_bytes), timeout).await;
-                    read.inspect_err(|error| log::warn!("a stream of keys was aborted: {error}"))?
+                    match read {
+                        Ok(page) => page,
+                        Err(error) => {
+                            log::warn!("a stream of keys was aborted: {error}");
+                            return Err(error);
+                        }
+                    }
                 }
                 Next::End => return Ok::<_, io::Error>(None),
             };
@@ -95,7 +101,7 @@ impl PageStream {
 
 enum Next {
     Page(Page),
-    /// The page after this key.
+    /// The next page begins after this key.
     After(Key),
     End,
 }

@@ -21,15 +21,16 @@ pub(crate) fn run_ahead<T: 'static>(
     spawn_local(Flow::current().run(async move {
         let produce = async {
             let mut items = pin!(items);
-            // The place comes first. Otherwise a second item would wait for it in memory.
-            while let Ok(place) = sender.reserve().await {
+            // The slot is reserved before the item is produced. Otherwise a second item would wait for it in memory.
+            while let Ok(slot) = sender.reserve().await {
                 let Some(item) = items.next().await else { return };
-                place.send(item);
+                slot.send(item);
             }
         };
         select(pin!(produce), pin!(sender.closed())).await;
     }));
     poll_fn(move |context| {
+        // Naming the permit moves it into the closure, so that it lives as long as the stream.
         let _permit = &permit;
         receiver.poll_recv(context)
     })

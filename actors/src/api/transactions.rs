@@ -1,4 +1,4 @@
-//! Transactions, compactions and reads of the history, for all front ends.
+//! Implements transactions, compactions and reads of the history for both ports.
 //!
 //! The log decides what a transaction does. What it reads is then taken from this node's history (ADR 19).
 
@@ -22,24 +22,25 @@ use crate::handle::WorkerHandle;
 use crate::store::blocking::{self, as_bulk_work, reserve, yield_to_writes};
 use crate::store::deadline::Deadline;
 
-/// An answer of this size needs no reservation: the number of requests limits their memory.
+/// A response of up to this size needs no reservation, because the limit for requests bounds the memory of such responses.
 pub const SMALL_ANSWER_BYTES: usize = 16 << 10;
-/// The size of an answer is unknown until it is read. A read that exceeds its reservation starts again with a larger one.
+/// The first reservation. The size of a response is unknown until it is read, so a read that exceeds its reservation starts again with a
+/// larger one.
 const RESERVATION_BYTES_MIN: usize = 256 << 10;
 const RESERVATION_GROWTH: usize = 8;
-/// What an item takes besides its value, generously.
+/// A generous estimate of the size of an item without its value.
 const ITEM_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
-/// Lets reads that began before a compaction finish, if its cleanup is requested.
+/// A requested cleanup waits this long, so that reads that began before the compaction can finish.
 const CLEANUP_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone)]
 pub struct TxnOptions {
     pub limits: Limits,
-    /// Only for a transaction that cannot write.
+    /// The freshness applies only to a transaction that cannot write.
     pub freshness: Freshness,
-    /// Only for one that can.
+    /// The key applies only to a transaction that can write.
     pub idempotency_key: Option<IdempotencyKey>,
-    /// Larger results fail with [`ReadError::TooLarge`]. So do those that exceed the node's memory for answers.
+    /// Larger results fail with [`ReadError::TooLarge`]. So do those that exceed the node's memory for responses.
     pub results_bytes_max: usize,
     /// The memory that the results and their encoding take at most, as a multiple of their size.
     pub copies: usize,
@@ -47,22 +48,27 @@ pub struct TxnOptions {
 
 impl Default for TxnOptions {
     fn default() -> Self {
-        let (limits, freshness, idempotency_key) = Default::default();
-        Self { limits, freshness, idempotency_key, results_bytes_max: TXN_ANSWER_BYTES_MAX, copies: 1 }
+        Self {
+            limits: Limits::default(),
+            freshness: Freshness::default(),
+            idempotency_key: None,
+            results_bytes_max: TXN_ANSWER_BYTES_MAX,
+            copies: 1,
+        }
     }
 }
 
 #[derive(Debug)]
 pub struct Transacted {
-    /// Of the state after the transaction.
+    /// The revision of the state after the transaction.
     pub revision: Revision,
     pub answer: TxnAnswer,
-    /// The share of a large answer in the node's memory for answers. Keep it until the answer is sent.
+    /// The share of a large response in the node's memory for responses. Keep it until the response is sent.
     pub reservation: Option<OwnedSemaphorePermit>,
 }
 
 impl Transacted {
-    /// Takes the answer to the last operation that ran, if that is a read.
+    /// Takes the result of the last operation that ran, if that is a read.
     pub fn last_found(&mut self) -> Found {
         let Some((_, OpAnswer::Found(found))) = self.answer.results.pop() else { return Found::default() };
         found
@@ -76,13 +82,15 @@ pub async fn transact(
     mut options: TxnOptions,
     deadline: impl Into<Deadline>,
 ) -> Result<Transacted, TxnError> {
+    // Long transactions are allowed only once all members support them.
     if options.limits.txn_list_max > TXN_LIST_MAX && worker.cluster_version() < version::LONG_TXNS {
         options.limits.txn_list_max = TXN_LIST_MAX;
     }
     options.limits.check_txn(&txn)?;
-    let (txn, deadline) = (Arc::new(txn), deadline.into());
+    let txn = Arc::new(txn);
+    let deadline = deadline.into();
     if txn.is_read_only() {
-        return Ok(read_answer(worker, txn, None, &options, deadline).await?);
+        return Ok(read_results(worker, txn, None, &options, deadline).await?);
     }
     let increments = || txn.operations().any(|operation| matches!(operation, Operation::Increment { .. }));
     if increments() && worker.cluster_version() < version::COUNTERS {
@@ -95,13 +103,15 @@ pub async fn transact(
     let ApplyResult::Txn(outcome) = result else {
         return Err(WriteError::unknown(format!("unexpected result of a transaction: {result:?}")).into());
     };
-    // Most transactions read nothing, and need not wait for the local store.
+    // Most transactions read nothing, and need not wait for the local store. The closure fails at the first read.
     if let Ok(answer) = TxnAnswer::new(&txn, &outcome, revision, |_, _| Err(())) {
         return Ok(Transacted { revision, answer, reservation: None });
     }
+    // The results come from the local history, so this node must first apply the transaction.
     let changed = outcome.changed;
     options.freshness = Freshness { min_revision: Some(revision), ..Consistency::Stale.into() };
-    let read = read_answer(worker, txn, Some((revision, outcome.into())), &options, deadline).await;
+    let read = read_results(worker, txn, Some((revision, outcome.into())), &options, deadline).await;
+    // If the transaction has changed keys, the error must say so, or the client would take it for not applied.
     read.map_err(
         |cause| if changed { TxnError::ResultsUnavailable { revision, cause } } else { cause.into() },
     )
@@ -135,7 +145,8 @@ pub async fn read_history<T: Send + 'static>(
     deadline: impl Into<Deadline>,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let (state, deadline) = (worker.state(), deadline.into());
+    let state = worker.state();
+    let deadline = deadline.into();
     let replica = state.replica_with_history(deadline.at()).await?;
     worker.shared_read_barrier(freshness, deadline.at()).await?;
     blocking::read_history(replica, &state.history_reads, deadline, read).await
@@ -156,8 +167,8 @@ pub async fn replicate(
     }
 }
 
-/// Without `applied`, the transaction is read-only and runs on the current state.
-async fn read_answer(
+/// Reads the results of a transaction. Without `applied`, the transaction is read-only and runs on the current state.
+async fn read_results(
     worker: &WorkerHandle,
     txn: Arc<Txn>,
     applied: Option<(Revision, Arc<TxnOutcome>)>,
@@ -165,12 +176,13 @@ async fn read_answer(
     deadline: Deadline,
 ) -> Result<Transacted, ReadError> {
     let results = Results { txn, applied };
-    let (small, bytes_max) = (results.clone(), SMALL_ANSWER_BYTES.min(options.results_bytes_max));
-    match read_history(worker, options.freshness, deadline, move |history| small.read(history, bytes_max))
-        .await
-    {
+    // The first attempt reserves no memory, and is enough for most transactions.
+    let small = results.clone();
+    let bytes_max = SMALL_ANSWER_BYTES.min(options.results_bytes_max);
+    let read = move |history: &History<'_>| small.read(history, bytes_max);
+    match read_history(worker, options.freshness, deadline, read).await {
         Err(ReadError::Refused(Refusal::AnswerTooLarge)) => {
-            Box::pin(read_large_answer(worker, results, options, deadline)).await
+            Box::pin(read_large_results(worker, results, options, deadline)).await
         }
         done => {
             let (done, bytes) = done?;
@@ -180,19 +192,20 @@ async fn read_answer(
     }
 }
 
-/// The store is fresh enough already.
-async fn read_large_answer(
+/// Reads large results, with a larger reservation of memory at each attempt. The caller has passed the read barrier.
+async fn read_large_results(
     worker: &WorkerHandle,
     results: Results,
     options: &TxnOptions,
     deadline: Deadline,
 ) -> Result<Transacted, ReadError> {
     let state = worker.state();
-    let (replica, memory_bytes) =
-        (state.replica().ok_or(ReadError::Unavailable)?, state.options.shares.answer_bytes);
-    // One value is always answered. If it exceeds the memory, it takes all of it.
+    let replica = state.replica().ok_or(ReadError::Unavailable)?;
+    let memory_bytes = state.options.shares.answer_bytes;
+    // A single value can always be read. If it exceeds the memory for responses, it reserves all of that.
     let fitting = (memory_bytes / options.copies).max(options.limits.value_bytes_max + ITEM_BYTES_MAX);
-    let (limit, is_listing) = (fitting.min(options.results_bytes_max), results.is_listing());
+    let limit = fitting.min(options.results_bytes_max);
+    let is_listing = results.is_listing();
     let mut bytes_max = SMALL_ANSWER_BYTES;
     while bytes_max < limit {
         bytes_max = (bytes_max * RESERVATION_GROWTH).max(RESERVATION_BYTES_MIN).min(limit);
@@ -203,7 +216,8 @@ async fn read_large_answer(
         }
         let needed = memory_bytes.min(bytes_max * options.copies);
         let mut reserved = reserve(&state.answer_bytes, needed, deadline.at()).await?;
-        let (results, paced) = (results.clone(), replica.clone());
+        let results = results.clone();
+        let paced = replica.clone();
         let read = move |history: &History<'_>| match is_bulk {
             true => as_bulk_work(&*paced, || results.read(history, bytes_max)),
             false => results.read(history, bytes_max),
@@ -213,6 +227,7 @@ async fn read_large_answer(
             done => {
                 let (done, bytes) = done?;
                 Flow::current().count_cost(bytes as u64);
+                // The response keeps only what it needs of the reservation. The rest is released here.
                 return Ok(Transacted {
                     reservation: reserved.split(needed.min(bytes * options.copies)),
                     ..done
@@ -237,7 +252,7 @@ impl Results {
         self.applied.is_none() && self.txn.operations().any(is_range)
     }
 
-    /// Returns their size, too.
+    /// Returns the results and their size.
     fn read(&self, history: &History<'_>, bytes_max: usize) -> Result<(Transacted, usize), ReadFailure> {
         let revision = self.applied.as_ref().map_or(history.span().current, |(revision, _)| *revision);
         let (answer, bytes) = match &self.applied {
