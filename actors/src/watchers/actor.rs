@@ -23,18 +23,18 @@ use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::store::blocking::read_history;
 use crate::store::deadline::Deadline;
 
-/// Least time between two reads of new revisions, so that frequent writes share one. A single write is read at once.
+/// The shortest time between two reads of new revisions, so that frequent writes share one read. A single write is read at once.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(1);
 /// Tasks run in the order in which they were woken. So after these turns, the watchers have encoded their events, and their
 /// connections have sent them.
 const TURNS_PER_WAKE: usize = 3;
 /// If a read makes no progress for this long, the watches that wait for it end.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// One each for new revisions, to catch up, and for parts.
+/// One read of the disk each may run for new revisions, for catching up, and for the parts of large revisions.
 const DISK_READS_MAX: usize = 3;
 /// A revision is read in parts if its wanted events exceed this share of the worker's memory for events.
 const REVISION_SHARE: usize = 8;
-/// A part ends with the event that reaches this size. Small, because a client that stops reading keeps one in memory.
+/// A part ends with the event that reaches this size. It is small, because a client that stops reading keeps one part in memory.
 const PART_BYTES_MAX: usize = 64 << 10;
 
 /// What the watches of a worker share with its actor.
@@ -52,9 +52,15 @@ pub(crate) struct Watchers {
 
 impl Watchers {
     pub fn new(totals: Arc<WatchTotals>) -> Arc<Self> {
-        let (table, measuring) = (Table::new(totals.bytes_max).into(), FairSemaphore::new(1).into());
-        let (added, lagging, part_wanted, reading) = Default::default();
-        Arc::new(Self { table, totals, added, lagging, part_wanted, measuring, reading })
+        Arc::new(Self {
+            table: Table::new(totals.bytes_max).into(),
+            totals,
+            added: Notify::new(),
+            lagging: Notify::new(),
+            part_wanted: Notify::new(),
+            measuring: FairSemaphore::new(1).into(),
+            reading: Mutex::default(),
+        })
     }
 }
 
@@ -97,11 +103,11 @@ struct Reader {
 
 enum Read {
     Events(KeyEvents),
-    /// The first revision is too large, and has been surveyed.
+    /// The first revision is too large for memory. Its keys have been scanned, and the pin keeps it in the history.
     Large(HistoryPin),
 }
 
-/// For a read that begins now.
+/// Returns the deadline for a read that begins now.
 pub(crate) fn read_deadline() -> Deadline {
     Deadline::extensible(Instant::now() + READ_TIMEOUT, READ_TIMEOUT, None)
 }
@@ -112,7 +118,8 @@ impl Reader {
         let mut applied = self.replica.subscribe_applied();
         loop {
             applied.mark_unchanged();
-            let (unread, current) = (self.watchers.table.lock().unread(), self.replica.store().revision());
+            let unread = self.watchers.table.lock().unread();
+            let current = self.replica.store().revision();
             match unread {
                 None => self.watchers.added.notified().await,
                 Some(from) if from > current => {
@@ -127,7 +134,7 @@ impl Reader {
         }
     }
 
-    /// A crowd that has rested is woken at once.
+    /// Wakes the crowd whenever it has events, and lets it rest after each wake. A crowd that has rested is woken at once.
     async fn wake_crowds(&self) {
         let mut rests = Rests::default();
         loop {
@@ -144,15 +151,16 @@ impl Reader {
         }
     }
 
+    /// Reads the new revisions that begin at `from`, and passes their events to the table.
     async fn read_new(&self, from: Revision, current: Revision) {
         // Both closures lock the table for one key at a time, so that a large revision delays no watch.
         let watchers = self.watchers.clone();
         let interest = move |key: &[u8]| watchers.table.lock().interest(key);
         let watchers = self.watchers.clone();
-        let survey = move |_, key: &[u8], _| watchers.table.lock().survey(from, key);
-        let read = self.read(from, interest, survey).await;
+        let note_large_event = move |_, key: &[u8], _| watchers.table.lock().note_large_event(from, key);
+        let read = self.read(from, interest, note_large_event).await;
         let mut table = self.watchers.table.lock();
-        // Otherwise all watchers have left meanwhile.
+        // If the first unread revision has changed, all watchers have left during the read, and its result is of no use.
         if table.unread() == Some(from) {
             match read {
                 Ok(Read::Events(read)) => table.publish(read),
@@ -166,7 +174,10 @@ impl Reader {
         }
     }
 
-    /// Takes turns: the oldest watchers collect the others on their way, and the newest ones need not wait for them.
+    /// Reads the history for the watchers that lag.
+    ///
+    /// The reads alternate between the watchers that lag most and those that lag least. The former collect the others on their way, and the
+    /// latter need not wait for them.
     async fn catch_up(&self) {
         let mut revision = self.replica.store().revision();
         for for_oldest in [true, false].into_iter().cycle() {
@@ -176,17 +187,24 @@ impl Reader {
                 continue;
             };
             self.watchers.totals.count_catch_up_read();
-            let (from, catch_up) = (planned.from, Arc::new(Mutex::new(planned)));
-            let [asked, told] = [(); 2].map(|()| catch_up.clone());
-            let survey = move |index, key: &[u8], is_set| told.lock().survey(index, key, is_set);
-            match self.read(from, move |key| asked.lock().interest(key), survey).await {
+            let from = planned.from;
+            let catch_up = Arc::new(Mutex::new(planned));
+            let asked = catch_up.clone();
+            let interest = move |key: &[u8]| asked.lock().interest(key);
+            let told = catch_up.clone();
+            let note_large_event =
+                move |index, key: &[u8], is_set| told.lock().note_large_event(index, key, is_set);
+            match self.read(from, interest, note_large_event).await {
                 Ok(Read::Events(read)) => self.watchers.table.lock().offer(&mut catch_up.lock(), read),
                 Ok(Read::Large(pin)) => self.watchers.table.lock().offer_large(&mut catch_up.lock(), pin),
                 Err(error) => self.watchers.table.lock().fail(&catch_up.lock(), &error),
             }
-            let before = std::mem::replace(&mut revision, self.replica.store().revision());
+            // The reads pause for writes only while there are any.
+            let before = revision;
+            revision = self.replica.store().revision();
+            let has_writes = revision > before;
             let for_writes = catch_up.lock().pause(started.elapsed());
-            pause(if revision > before { for_writes } else { Duration::ZERO }).await;
+            pause(if has_writes { for_writes } else { Duration::ZERO }).await;
         }
     }
 
@@ -197,7 +215,8 @@ impl Reader {
                 self.watchers.part_wanted.notified().await;
                 continue;
             };
-            let (unread, bytes_max) = (planned.clone(), PART_BYTES_MAX.min(self.revision_bytes_max()));
+            let unread = planned.clone();
+            let bytes_max = PART_BYTES_MAX.min(self.revision_bytes_max());
             let read = move |history: &History<'_>| read_part(history, &unread, bytes_max);
             let part = read_history(&self.replica, &self.disk_reads, read_deadline(), read).await;
             self.watchers.table.lock().offer_part(&planned, part);
@@ -205,21 +224,25 @@ impl Reader {
         }
     }
 
-    /// `survey` gets the events of the first revision if that is too large.
+    /// Reads the wanted events from revision `from` on.
+    ///
+    /// If the first revision is too large, `note_large_event` is called for each of its events instead, with the index of the event, its
+    /// key, and whether it sets the key.
     async fn read(
         &self,
         from: Revision,
         interest: impl Fn(&[u8]) -> Interest + Send + 'static,
-        survey: impl Fn(u32, &[u8], bool) + Send + 'static,
+        note_large_event: impl Fn(u32, &[u8], bool) + Send + 'static,
     ) -> Result<Read, ReadError> {
         let bytes_max = self.revision_bytes_max();
         read_history(&self.replica, &self.disk_reads, read_deadline(), move |history| {
             let read = history.events_within(from, bytes_max, &interest)?;
-            if read.next > from || from > history.span().current {
+            let first_is_too_large = read.next <= from && from <= history.span().current;
+            if !first_is_too_large {
                 return Ok(Read::Events(read));
             }
             let pin = history.pin(from);
-            history.survey(from, &survey).map(|()| Read::Large(pin))
+            history.survey(from, &note_large_event).map(|()| Read::Large(pin))
         })
         .await
     }
@@ -235,7 +258,8 @@ fn read_part(
     unread: &Unread,
     bytes_max: usize,
 ) -> Result<(Vec<KeyEvent>, u32), ReadFailure> {
-    let (mut events, mut bytes) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut bytes = 0;
     let end = unread.visit(history, |event| {
         bytes += event.bytes();
         events.push(event);

@@ -1,4 +1,4 @@
-//! One read of the history for all watchers that lag in the same stretch, and the pause that protects writes from such reads.
+//! Plans one read of the history for all watchers that lag at nearby revisions, and the pause that protects writes from such reads.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,22 +9,22 @@ use super::key_index::KeyIndex;
 use super::large_revision::Spans;
 use super::watcher::{WatchRequest, Watcher, WatcherId};
 
-/// About as many revisions as one read covers.
-pub(super) const STRETCH_REVISIONS: u64 = 1_000;
-/// Watchers that share one read. Limits the time for which it occupies the worker.
+/// Watchers within this many revisions share a read, which covers about as many.
+pub(super) const CATCH_UP_REVISIONS: u64 = 1_000;
+/// The limit for watchers that share one read. It bounds the time for which the read occupies the worker.
 pub(super) const READERS_MAX: usize = 4_096;
 /// A read ends with the revision at which all its watchers together get this much.
 const OUTPUT_BYTES_MAX: usize = 4 << 20;
 /// Waking a watcher and writing to its connection costs about as much as sending this many bytes.
 const WAKE_COST_BYTES: usize = 4 << 10;
-/// Applies to reads of a backlog beside writes. A read that reaches the longest pause has waited rather than worked.
+/// The pauses between the reads of a backlog while there are writes. A read that reaches the longest pause has waited rather than worked.
 const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 24, pause_max: Duration::from_millis(250) };
-/// Time for sending [`OUTPUT_BYTES_MAX`]: 16 MiB per second.
+/// The pause after sending [`OUTPUT_BYTES_MAX`], which limits the output to 16 MiB per second.
 const OUTPUT_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 pub(super) struct CatchUp {
     pub from: Revision,
-    /// With their cursors.
+    /// The watchers that share the read, each with its cursor.
     pub readers: Vec<(Revision, WatcherId)>,
     index: KeyIndex<Readers>,
     /// Whether all readers are at revisions from before their watches began.
@@ -32,13 +32,13 @@ pub(super) struct CatchUp {
     output_bytes: usize,
 }
 
-/// Those with the same keys.
+/// The readers that watch the same keys.
 #[derive(Default)]
 struct Readers {
     ids: Vec<WatcherId>,
     with_before: bool,
     has_events: bool,
-    /// In the first revision, if that is too large.
+    /// Where their events are within the first revision, if that is too large.
     spans: Spans,
 }
 
@@ -59,12 +59,14 @@ impl CatchUp {
         interest(self.index.containing(key).map(|readers| readers.with_before))
     }
 
-    /// Called for each event if the first revision is too large.
-    pub fn survey(&mut self, index: u32, key: &[u8], is_set: bool) {
-        self.index.containing(key).for_each(|readers| readers.spans.add(index, is_set));
+    /// Notes one event of the first revision, if that is too large.
+    pub fn note_large_event(&mut self, index: u32, key: &[u8], is_set: bool) {
+        for readers in self.index.containing(key) {
+            readers.spans.add(index, is_set);
+        }
     }
 
-    /// Where the survey has found the events of a reader.
+    /// Returns the range of indexes within the large revision that has the events of a reader.
     pub fn span(&mut self, request: &WatchRequest) -> Option<Range<u32>> {
         self.index.entry(&request.keys).spans.of(request.sets, request.deletes)
     }
@@ -78,7 +80,8 @@ impl CatchUp {
             }
             for readers in self.index.containing(event.key.as_bytes()) {
                 self.output_bytes += readers.ids.len() * event.bytes();
-                if !std::mem::replace(&mut readers.has_events, true) {
+                if !readers.has_events {
+                    readers.has_events = true;
                     receivers.extend_from_slice(&readers.ids);
                 }
             }
@@ -92,7 +95,7 @@ impl CatchUp {
         receivers
     }
 
-    /// How long to leave the worker to writes. Only a backlog is paced: it has an end, but a watcher that got later revisions
+    /// Returns how long to leave the worker to writes. Only a backlog is paced, because it has an end. A watcher that got later revisions
     /// more slowly than they are written would never catch up.
     pub fn pause(&self, read_time: Duration) -> Duration {
         if !self.is_backlog {
@@ -103,7 +106,7 @@ impl CatchUp {
     }
 }
 
-/// The interest in a key, given whether each group of its watchers wants old values.
+/// Returns the interest in a key, given whether each group of its watchers wants previous values.
 pub(super) fn interest(with_before: impl Iterator<Item = bool>) -> Interest {
     match with_before.max() {
         None => Interest::None,

@@ -8,7 +8,8 @@ use std::time::Duration;
 use vaultdb_kv::DutyCycle;
 
 const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 32, pause_max: Duration::from_millis(40) };
-/// Only a rest shows whether the writer still waits. One in so many wakes costs such a writer about 5 % of its rate.
+/// The number of rests that are skipped after a useless one. Only a rest shows whether the writer still waits, and one rest in this many
+/// wakes costs such a writer about 5 % of its rate.
 const SKIPPED_RESTS: u32 = 63;
 
 #[derive(Default)]
@@ -19,7 +20,7 @@ pub(super) struct Rests {
 }
 
 impl Rests {
-    /// Returns the rest after a wake that has delivered so many revisions, and has taken `cost`.
+    /// Returns the rest after a wake that has delivered this many revisions, and has taken `cost`.
     pub(super) fn after_wake(&mut self, revisions: usize, cost: Duration) -> Duration {
         if revisions > 1 {
             self.skips_left = 0;
@@ -35,7 +36,7 @@ impl Rests {
         DUTY_CYCLE.pause_after(cost)
     }
 
-    /// No event is waiting. If a rest has just ended, it has delayed nothing.
+    /// Notes that no event is waiting. If a rest has just ended, it has delayed nothing.
     pub(super) fn note_idle(&mut self) {
         self.follows_rest = false;
     }

@@ -1,4 +1,4 @@
-//! The watchers of one worker, and what each of them waits for. Does no I/O.
+//! Tracks the watchers of one worker, and what each of them waits for. The table does no I/O.
 //!
 //! Invariant: a write touches only the watchers of its keys that have taken all their earlier events.
 
@@ -11,17 +11,17 @@ use vaultdb_kv::{Interest, KeyEvent, KeyEvents, ReadError, Refusal, Revision};
 use vaultdb_storage::HistoryPin;
 
 use super::block::{Recent, Ring, WatchEvents};
-use super::catch_up::{interest, CatchUp, READERS_MAX, STRETCH_REVISIONS};
+use super::catch_up::{interest, CatchUp, CATCH_UP_REVISIONS, READERS_MAX};
 use super::key_index::KeyIndex;
 use super::large_revision::LargeRevision;
 use super::watcher::{Unread, WatchRequest, Watcher, WatcherId};
 
-/// So many watchers of one event are a crowd.
+/// This many watchers of one event are a crowd.
 const CROWD_WATCHERS_MIN: usize = 32;
 const KNOWN: &str = "an id is removed everywhere together with its watcher";
 
 pub(crate) struct Table {
-    /// Half of it is for `recent`, a quarter for `offered`, and the rest for reads.
+    /// The memory for events. Half of it is for `recent`, a quarter for `offered`, and the rest for reads.
     bytes_max: usize,
     last_id: WatcherId,
     watchers: HashMap<WatcherId, Watcher>,
@@ -29,15 +29,16 @@ pub(crate) struct Table {
     recent: Recent,
     /// Keeps the blocks of catch-up reads alive.
     offered: Ring,
-    /// Wait for a catch-up read at their cursors.
+    /// The watchers that wait for a catch-up read, each with its cursor.
     lagging: BTreeSet<(Revision, WatcherId)>,
-    /// Wait for a revision, even if it has no events for them.
+    /// The watchers that wait for a revision, even if it has no events for them.
     awaiting_progress: BTreeSet<WatcherId>,
-    /// Have new events, which many others want as well, and have not been woken yet.
+    /// The watchers that have new events which many others want as well, and have not been woken yet.
     crowd: BTreeSet<WatcherId>,
-    /// The revisions with events for a crowd since the last one was woken.
+    /// The number of revisions with events for a crowd since the last crowd was woken.
     crowd_revisions: usize,
-    /// Wait for the next part of a large revision. The first one stays until it has the part. May have ids that were removed.
+    /// The watchers that wait for the next part of a large revision. The first one stays until it has its part. The queue may have ids of
+    /// watchers that were removed.
     awaiting_part: VecDeque<WatcherId>,
 }
 
@@ -46,13 +47,13 @@ pub(crate) struct Table {
 struct Group {
     watchers: usize,
     with_before: usize,
-    /// Those without [`Watcher::changed_at`].
+    /// The watchers without [`Watcher::changed_at`]. Only they must be woken for a new event.
     quiet: BTreeSet<WatcherId>,
     /// The latest large revision that has changed one of the keys.
     changed_by_large: Revision,
 }
 
-/// Called by watches.
+/// Watches call these methods.
 impl Table {
     pub fn new(bytes_max: usize) -> Self {
         Self {
@@ -70,7 +71,7 @@ impl Table {
         }
     }
 
-    /// `current` must be read while the table is locked, so that all reads of later revisions know the watcher.
+    /// Adds a watcher. `current` must be read while the table is locked, so that all reads of later revisions know the watcher.
     pub fn add(&mut self, request: WatchRequest, current: Revision) -> WatcherId {
         let watcher = Watcher::new(request, current + 1);
         if self.watchers.is_empty() {
@@ -97,12 +98,13 @@ impl Table {
         if group.watchers == 0 {
             self.index.remove(&request.keys);
         }
+        // Without watchers, the table frees all its memory.
         if self.watchers.is_empty() {
             *self = Self { last_id: self.last_id, ..Self::new(self.bytes_max) };
         }
     }
 
-    /// The next events up to revision `last`; none if there are no more.
+    /// Returns the next events up to revision `last`. The result is empty if there are no more.
     pub fn poll(
         &mut self,
         id: WatcherId,
@@ -114,12 +116,14 @@ impl Table {
             return Poll::Ready(Err(error.clone()));
         }
         self.lagging.remove(&(watcher.next, id));
-        // Other watchers may have encoded events since.
+        // Other watchers may have encoded events since the last trim, which makes the blocks larger.
         self.recent.trim();
         self.offered.trim();
         let events = watcher.take(&self.recent, last);
         let unread = self.recent.revisions.end.max(watcher.joined);
-        if watcher.next >= unread && watcher.changed_at.take().is_some() {
+        // A watcher that has taken all its events becomes quiet again, so that the next event of its keys wakes it.
+        if watcher.next >= unread && watcher.changed_at.is_some() {
+            watcher.changed_at = None;
             watcher.quiet_from = unread;
             self.index.entry(&watcher.request.keys).quiet.insert(id);
         }
@@ -127,7 +131,8 @@ impl Table {
             return Poll::Ready(Ok(events));
         }
         if let Some(large) = &mut watcher.large {
-            if !std::mem::replace(&mut large.is_requested, true) {
+            if !large.is_requested {
+                large.is_requested = true;
                 self.awaiting_part.push_back(id);
             }
         } else if watcher.lags(&self.recent) {
@@ -149,14 +154,14 @@ impl Table {
         }
     }
 
-    /// `None` between two parts of a revision.
+    /// Returns the revision up to which the watcher has all its events, or `None` between two parts of a revision.
     pub fn progress(&self, id: WatcherId) -> Option<Revision> {
         let watcher = self.watchers.get(&id).expect(KNOWN);
         let is_unfinished = watcher.large.as_ref().is_some_and(|large| large.is_unfinished());
         (!is_unfinished).then(|| watcher.after_quiet(&self.recent) - 1)
     }
 
-    /// `None` unless the watcher reads a revision in parts.
+    /// Returns what the watcher has yet to read of a large revision, or `None` if it is not within one.
     pub fn unread_parts(&self, id: WatcherId) -> Option<Unread> {
         let watcher = self.watchers.get(&id)?;
         let LargeRevision { revision, unread, .. } = watcher.large.as_deref()?;
@@ -177,9 +182,9 @@ impl Table {
     }
 }
 
-/// Called by the actor.
+/// The actor calls these methods.
 impl Table {
-    /// The first of the new revisions that was not read. `None` without watchers.
+    /// Returns the first new revision that has not been read, or `None` without watchers.
     pub(super) fn unread(&self) -> Option<Revision> {
         (!self.watchers.is_empty()).then_some(self.recent.revisions.end)
     }
@@ -227,7 +232,9 @@ impl Table {
     pub(super) fn wake_crowd(&mut self) -> Option<usize> {
         let crowd = take(&mut self.crowd);
         let revisions = take(&mut self.crowd_revisions);
-        crowd.iter().for_each(|id| self.watchers.get_mut(id).expect(KNOWN).wake());
+        for id in &crowd {
+            self.watchers.get_mut(id).expect(KNOWN).wake();
+        }
         (!crowd.is_empty()).then_some(revisions)
     }
 
@@ -236,12 +243,14 @@ impl Table {
         self.skip_for(current, |_| true);
     }
 
-    /// Called for each event of the first unread revision, if that is too large.
-    pub(super) fn survey(&mut self, revision: Revision, key: &[u8]) {
-        self.index.containing(key).for_each(|group| group.changed_by_large = revision);
+    /// Notes one event of the first unread revision, if that is too large.
+    pub(super) fn note_large_event(&mut self, revision: Revision, key: &[u8]) {
+        for group in self.index.containing(key) {
+            group.changed_by_large = revision;
+        }
     }
 
-    /// Called after the survey. The watchers of other keys pass the revision.
+    /// Leaves a large revision to catch-up reads, once all its events were noted. The watchers of other keys pass the revision.
     pub(super) fn skip_large(&mut self, revision: Revision) {
         self.skip_for(revision, |group| group.changed_by_large == revision);
     }
@@ -258,13 +267,13 @@ impl Table {
         self.recent.restart_at(last + 1);
     }
 
-    /// A read for the watchers that lag most, or for those that lag least.
+    /// Plans a read for the watchers that lag most, or for those that lag least.
     pub(super) fn plan_catch_up(&self, for_oldest: bool) -> Option<CatchUp> {
         let (newest, _) = self.lagging.last()?;
-        let lowest = if for_oldest { 0 } else { newest.saturating_sub(STRETCH_REVISIONS / 2) };
+        let lowest = if for_oldest { 0 } else { newest.saturating_sub(CATCH_UP_REVISIONS / 2) };
         let (from, _) = *self.lagging.range((lowest, 0)..).next()?;
         let mut catch_up = CatchUp::new(from);
-        for (_, id) in self.lagging.range((from, 0)..(from + STRETCH_REVISIONS, 0)).take(READERS_MAX) {
+        for (_, id) in self.lagging.range((from, 0)..(from + CATCH_UP_REVISIONS, 0)).take(READERS_MAX) {
             catch_up.add(*id, self.watchers.get(id).expect(KNOWN));
         }
         Some(catch_up)
@@ -283,9 +292,10 @@ impl Table {
         });
     }
 
-    /// Called after the survey of its first revision.
+    /// Lets the readers of a catch-up read its first revision in parts. All events of that revision must have been noted.
     pub(super) fn offer_large(&mut self, catch_up: &mut CatchUp, pin: HistoryPin) {
-        let (revision, pin) = (catch_up.from, Arc::new(pin));
+        let revision = catch_up.from;
+        let pin = Arc::new(pin);
         self.advance(&take(&mut catch_up.readers), revision + 1, |_, watcher| {
             let span = catch_up.span(&watcher.request);
             watcher.large = span.map(|indexes| LargeRevision::new(revision, indexes, pin.clone()).into());
@@ -293,7 +303,10 @@ impl Table {
         });
     }
 
-    /// `offer` returns whether a reader has events before revision `end`. The others move on without being woken.
+    /// Passes the result of a catch-up read to its readers.
+    ///
+    /// `offer` returns whether a reader has events before revision `end`. A reader without events moves on to `end`, and is not woken while
+    /// it still lags.
     fn advance(
         &mut self,
         readers: &[(Revision, WatcherId)],
@@ -301,7 +314,12 @@ impl Table {
         mut offer: impl FnMut(WatcherId, &mut Watcher) -> bool,
     ) {
         for &(next, id) in readers {
-            if next >= end || !self.lagging.remove(&(next, id)) {
+            if next >= end {
+                continue;
+            }
+            // The watcher may have left or moved on during the read.
+            let was_waiting = self.lagging.remove(&(next, id));
+            if !was_waiting {
                 continue;
             }
             let watcher = self.watchers.get_mut(&id).expect(KNOWN);
@@ -317,7 +335,7 @@ impl Table {
         }
     }
 
-    /// For the watcher that has waited longest.
+    /// Plans the next part for the watcher that has waited longest.
     pub(super) fn plan_part(&mut self) -> Option<Unread> {
         loop {
             if let Some(unread) = self.unread_parts(*self.awaiting_part.front()?) {
@@ -327,7 +345,7 @@ impl Table {
         }
     }
 
-    /// `read` has the events, and the first index after them.
+    /// Passes a part to its watcher. `read` has the events, and the first index after them.
     pub(super) fn offer_part(&mut self, planned: &Unread, read: Result<(Vec<KeyEvent>, u32), ReadError>) {
         let Unread { id, revision, indexes, .. } = planned;
         let Some(watcher) = self.watchers.get_mut(id) else { return };
