@@ -1,4 +1,4 @@
-//! The latest events of this node, in a ring that can be read and waited on while any actor hangs.
+//! Keeps the latest events of this node in a ring, which can be read and waited on even while an actor hangs.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,13 +9,13 @@ use vaultdb_kv::unix_ms;
 use crate::runtime::component::ComponentId;
 use crate::status::{Event, EventKind, EventSubject};
 
-/// Most events that are kept; the oldest are dropped first.
+/// The limit for the events that are kept. The oldest are dropped first.
 pub const EVENTS_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
 pub struct EventRing {
     inner: Mutex<Inner>,
-    /// Changed while `inner` is locked, so that it is never ahead of the events that can be read.
+    /// This is changed while `inner` is locked, so that it is never ahead of the events that can be read.
     last_seq: watch::Sender<u64>,
 }
 
@@ -23,17 +23,17 @@ pub struct EventRing {
 struct Inner {
     last_seq: u64,
     events: VecDeque<Event>,
-    /// Events since the process started, by component and kind.
+    /// The number of events since the process started, by component and kind.
     counts: BTreeMap<(&'static str, &'static str), u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventPage {
-    /// Oldest first, without a gap.
+    /// The events, oldest first and without a gap.
     pub events: Vec<Event>,
     /// How many events between the requested position and this page were dropped from the ring.
     pub missed: u64,
-    /// Number of the latest event, whether or not it is on this page.
+    /// The number of the latest event, whether or not it is on this page.
     pub last_seq: u64,
 }
 
@@ -95,7 +95,7 @@ impl EventRing {
         self.last_seq.send_replace(inner.last_seq);
     }
 
-    /// The first `max` events with a number above `seq`.
+    /// Returns the first `max` events with a number above `seq`.
     pub fn page(&self, seq: u64, max: usize) -> EventPage {
         let inner = self.inner.lock();
         let skip = inner.events.partition_point(|event| event.seq <= seq);
@@ -104,7 +104,7 @@ impl EventRing {
         EventPage { events, missed, last_seq: inner.last_seq }
     }
 
-    /// Changes with each event, to the number of the latest one.
+    /// Subscribes to the number of the latest event.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.last_seq.subscribe()
     }

@@ -1,7 +1,7 @@
 //! VaultDB's actors. They own lifecycles and decisions; data is passed through shared handles.
 //!
-//! Front ends use the actors through [`WorkerHandle`]. Nothing here depends on an HTTP library, openraft or RocksDB. Invariant:
-//! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
+//! The ports use the actors through [`WorkerHandle`]. Nothing here depends on an HTTP library, openraft or RocksDB. Invariant: every caller
+//! gets a response by its deadline, and a write that may be in a log is never reported as "not applied".
 //!
 //! Where to start reading:
 //!
@@ -82,7 +82,7 @@ pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;
 pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 
-// Types of other crates that are part of the API above.
+// These types of other crates are part of the API above.
 pub use vaultdb_config::HealthOptions;
 pub use vaultdb_consensus::api::{
     AgreementStatus, Alarms, ClusterStatus, Committed, Divergence, JoinReply, JoinRequest, Leader,

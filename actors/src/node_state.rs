@@ -1,4 +1,4 @@
-//! The state of the node, readable while any actor hangs.
+//! Holds the state of the node, which stays readable even while an actor hangs.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -31,34 +31,34 @@ use crate::source::status::FollowStatus;
 use crate::status::{ComponentHealth, EventKind, HealthReport, NodeInfo};
 use crate::store::listings::Listings;
 
-/// Requests with an unknown access token that may wait for the leader at once.
+/// The limit for requests with an unknown access token that wait for the leader at once.
 const TOKEN_LOOKUPS_MAX: usize = 1_024;
-/// The backups of a node that run as pipelines: one for the archive, and one for an operator.
+/// The limit for backups that run as pipelines on one node: one for the archive, and one for an operator.
 const BACKUP_PIPELINES_MAX: usize = 2;
-/// Reads of the history that may run on the blocking pool at once.
+/// The limit for reads of the history that run on the blocking pool at once.
 const HISTORY_READS_MAX: usize = 16;
-/// Longest wait for the history of a new cluster, which begins when all its founders run.
+/// The longest wait for the history of a new cluster, which begins when all its initial voters run.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct NodeState {
     pub info: NodeInfo,
     pub options: Options,
     started: Instant,
-    /// Set once, when consensus has started.
+    /// This is set once, when consensus has started.
     barrier: OnceLock<Barrier>,
     actors: RwLock<Vec<Arc<dyn Component>>>,
-    /// Components that are no actors: they are checked, and never restarted.
+    /// The components that are not actors. They are checked, but never restarted.
     passive: Vec<Arc<ComponentState>>,
-    /// Of the ports for clients.
+    /// The limits of the ports for clients.
     pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
     pub acknowledged: Acknowledged,
     pub history_reads: Arc<FairSemaphore>,
     /// A backup holds a permit while it runs as a pipeline.
     pub backup_pipelines: Arc<Semaphore>,
-    /// One permit for each of `options.shares.answer_bytes`.
+    /// The memory for large responses. It has one permit for each byte of `options.shares.answer_bytes`.
     pub answer_bytes: Arc<FairSemaphore>,
-    /// Taken by requests with a token that this node does not know.
+    /// A request with a token that this node does not know holds a permit while it asks the leader.
     pub token_lookups: Semaphore,
     /// When the leader last failed to confirm the tokens of this node.
     pub token_renewal_failed: RwLock<Option<Instant>>,
@@ -67,13 +67,13 @@ pub(crate) struct NodeState {
     pub source_contact: Arc<Contact>,
     pub events: EventRing,
     pub faults: FaultBoard,
-    /// Uptime at the last tick of the health monitor.
+    /// The uptime at the last tick of the health monitor.
     heartbeat_ms: AtomicU64,
     escalation: watch::Sender<Option<String>>,
     stopping: AtomicBool,
 }
 
-/// If this differs between the start and the end of a wait, the wait has included an election.
+/// Identifies the leader of one term. If it differs between the start and the end of a wait, the wait has included an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KnownLeader {
     term: u64,
@@ -97,11 +97,18 @@ impl NodeState {
             healthy(ComponentId::Integrity),
             healthy(ComponentId::Backup),
         ];
-        passive.extend(options.space.iter().map(|_| healthy(ComponentId::Disk)));
-        let has_security = options.cluster_secrets.is_some() || options.jwt_concerns.is_some();
-        passive.extend(has_security.then(|| healthy(ComponentId::Security)));
-        passive.extend(options.source_connector.iter().map(|_| healthy(ComponentId::Source)));
-        passive.extend((!options.settings.flags.is_empty()).then(|| healthy(ComponentId::Settings)));
+        if options.space.is_some() {
+            passive.push(healthy(ComponentId::Disk));
+        }
+        if options.cluster_secrets.is_some() || options.jwt_concerns.is_some() {
+            passive.push(healthy(ComponentId::Security));
+        }
+        if options.source_connector.is_some() {
+            passive.push(healthy(ComponentId::Source));
+        }
+        if !options.settings.flags.is_empty() {
+            passive.push(healthy(ComponentId::Settings));
+        }
         let faults = FaultBoard::new(options.faults.clone());
         Arc::new(Self {
             info,
@@ -129,12 +136,12 @@ impl NodeState {
         })
     }
 
-    /// `None` until consensus has started.
+    /// Returns `None` until consensus has started.
     pub fn replica(&self) -> Option<&Arc<dyn Replica>> {
         self.barrier().map(|barrier| &barrier.replica)
     }
 
-    /// `None` until consensus has started.
+    /// Returns `None` until consensus has started.
     pub fn store(&self) -> Option<&StateMachine> {
         self.replica().map(|replica| replica.store())
     }
@@ -143,7 +150,7 @@ impl NodeState {
         self.replica()?.consensus()
     }
 
-    /// For reads of keys. `None` until consensus has started.
+    /// Returns the read barrier for reads of keys, or `None` until consensus has started.
     pub fn barrier(&self) -> Option<&Barrier> {
         self.barrier.get()
     }
@@ -153,33 +160,33 @@ impl NodeState {
         self.store().map_or_else(FollowStatus::none, status)
     }
 
-    /// In the order of [`Setting::ALL`].
+    /// Returns the settings in the order of [`Setting::ALL`].
     pub fn settings(&self) -> [SettingStatus; Setting::ALL.len()] {
         self.options.settings.status(&self.store().map(|store| store.settings()).unwrap_or_default())
     }
 
-    /// Returns the node once it knows that the cluster has a history.
+    /// Returns the replica once it knows that the cluster has a history.
     pub async fn replica_with_history(&self, deadline: Instant) -> Result<&Arc<dyn Replica>, ReadError> {
         let replica = self.replica().ok_or(ReadError::Unavailable)?;
         if replica.store().history(false).is_err() {
-            // This node may lag behind.
+            // The history may have begun already, with this node lagging behind.
             replica.read_barrier(Consistency::Linearizable.into(), deadline).await?;
             let mut applied = replica.subscribe_applied();
             let until = deadline.min(Instant::now() + HISTORY_WAIT_MAX);
-            drop(
-                timeout_at(until.into(), applied.wait_for(|_| replica.store().history(false).is_ok())).await,
-            );
+            // A timeout is ignored here, because the statement after the wait returns the proper error.
+            let _ =
+                timeout_at(until.into(), applied.wait_for(|_| replica.store().history(false).is_ok())).await;
             replica.store().history(false)?;
         }
         Ok(replica)
     }
 
-    /// Returns `false` after the first call: there is one consensus in the life of a process.
+    /// Sets the replica. Later calls return `false` and change nothing, because consensus starts only once in a process.
     pub fn set_replica(&self, replica: Arc<dyn Replica>) -> bool {
         self.barrier.set(Barrier { replica, contact: self.source_contact.clone() }).is_ok()
     }
 
-    /// `None` during an election.
+    /// Returns the current leader, or `None` during an election.
     pub(crate) fn known_leader(&self) -> Option<KnownLeader> {
         let leadership = self.replica()?.leadership();
         leadership
@@ -188,7 +195,8 @@ impl NodeState {
             .map(|_| KnownLeader { term: leadership.term, is_local: leadership.is_local })
     }
 
-    /// Times the wait for a read. Apart from what the store reports, it waits for those who must confirm that it is fresh.
+    /// Times the wait of a read, for the log of slow requests. Time that the store does not explain counts as a wait for the nodes that
+    /// must confirm the read: the followers on a leader, and otherwise the leader. A stale read waits only in queues.
     pub(crate) fn time_read(&self, consistency: Consistency) -> Timer<impl Fn() -> Phase + '_> {
         let leading = self.known_leader().filter(|leader| leader.is_local);
         stopwatch::time_with(move || match consistency {
@@ -226,13 +234,15 @@ impl NodeState {
         self.actors.read().clone()
     }
 
+    /// Returns the state of a component that is not an actor.
+    ///
     /// # Panics
-    /// For an actor, and for a component that this node does not have.
+    /// Panics for an actor, and for a component that this node does not have.
     pub fn passive(&self, id: ComponentId) -> &Arc<ComponentState> {
         self.passive.iter().find(|state| state.id == id).expect("listed in NodeState::new")
     }
 
-    /// The health of every component, as last checked.
+    /// Returns the health of every component, as it was last checked.
     pub fn health_report(&self) -> HealthReport {
         let actors = self.actors();
         let mut states: Vec<_> = actors.iter().map(|actor| actor.state()).chain(&self.passive).collect();
@@ -252,7 +262,7 @@ impl NodeState {
         self.escalation.send_if_modified(|first_reason| {
             let is_first = first_reason.is_none();
             if is_first {
-                // Recorded before anybody can act on it.
+                // The event is recorded before anybody can act on the escalation.
                 self.events.push(component, EventKind::Escalated, reason.clone());
                 *first_reason = Some(reason);
             }
@@ -260,7 +270,7 @@ impl NodeState {
         });
     }
 
-    /// Holds the reason once the node must exit.
+    /// Returns a receiver that holds the reason once the node must exit.
     pub fn escalation(&self) -> watch::Receiver<Option<String>> {
         self.escalation.subscribe()
     }
@@ -269,18 +279,18 @@ impl NodeState {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// Whether consensus has started and the node is not stopping.
+    /// Returns whether consensus has started and the node is not stopping.
     pub fn is_serving(&self) -> bool {
         self.replica().is_some() && !self.is_stopping()
     }
 
-    /// Returns whether this was the first call.
+    /// Marks the node as stopping. Returns whether this was the first call.
     pub fn begin_stop(&self) -> bool {
         !self.stopping.swap(true, Ordering::AcqRel)
     }
 }
 
-/// Of several components with one name the worst determines the health, and restarts add up.
+/// Merges the components that have one name. The worst determines the health, and their restarts add up.
 fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
     let states = parts.iter().map(|part| part.health_since_ms());
     // A part that is still starting counts as failed, but must not hide the real failure of another.

@@ -1,4 +1,4 @@
-//! All limits and timeouts of the actors.
+//! Defines all limits and timeouts of the actors.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,57 +19,57 @@ use crate::runtime::process_stats::{LinuxStats, SystemStats};
 use crate::session_expiry::SessionTtl;
 use crate::source::interface::Connector;
 
-/// Most listings that are streamed at once.
+/// The limit for listings that are streamed at once.
 pub const STREAMED_LISTINGS_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// For status and metrics.
+    /// The memory budget, as the status and the metrics show it.
     pub memory: MemoryBudget,
     pub shares: MemoryShares,
-    /// Most writes admitted and not answered yet; another one is refused as overloaded.
+    /// The limit for writes that are admitted and have no result yet. Further writes are refused as overloaded.
     pub pending_commands_max: usize,
-    /// Most writes in one batch.
+    /// The limit for the writes in one batch.
     pub batch_commands_max: usize,
     /// Whether concurrent reads share one request to the leader.
     pub share_reads: bool,
     pub health: HealthOptions,
     pub system_stats: Arc<dyn SystemStats>,
-    /// Most restarts of one component within `restart_window`; at the next failure the node exits.
+    /// The limit for restarts of one component within `restart_window`. At the next failure, the node exits.
     pub restarts_max: usize,
     pub restart_window: Duration,
-    /// Delay of the first restart in a window; doubles with each further one.
+    /// The delay of the first restart in a window. It doubles with each further restart.
     pub restart_backoff: Duration,
     /// How long a leader that is about to exit waits for another node to take over.
     pub handover_timeout: Duration,
-    /// Most threads that hung actors still block; with one more, the node exits.
+    /// The limit for threads that hung actors still block. With one more, the node exits.
     pub abandoned_threads_max: usize,
-    /// `None` if the node keeps everything in memory.
+    /// This is `None` if the node keeps everything in memory.
     pub space: Option<SpaceOptions>,
-    /// Whether the node may store more data. Consensus and the store share it.
+    /// Decides whether the node may store more data. Consensus and the store share it.
     pub disk_budget: Arc<DiskBudget>,
-    /// Enables [`crate::WorkerHandle::inject_fault`]. For tests and demonstrations only.
+    /// Enables [`crate::WorkerHandle::inject_fault`]. It is meant only for tests and demonstrations.
     pub fault_injection: bool,
     /// The active faults. Consensus and the log share them.
     pub faults: Arc<Faults>,
-    /// Where fault injection corrupts files; `None` if the node keeps everything in memory.
+    /// The directory in which fault injection corrupts files. It is `None` if the node keeps everything in memory.
     pub data_dir: Option<PathBuf>,
-    /// `None` if the cluster has no security.
+    /// This is `None` if the cluster has no security.
     pub cluster_secrets: Option<Arc<ClusterSecrets>>,
-    /// As for `cluster_secrets`.
+    /// This is `None` if the cluster has no security.
     pub certificates: Option<Certificates>,
-    /// The channel has a sentence for each file whose keys for JWTs cannot be used. `None` if the node watches no such files.
+    /// The channel has a sentence for each file whose keys for JWTs cannot be used. It is `None` if the node watches no such files.
     pub jwt_concerns: Option<watch::Receiver<Vec<String>>>,
     pub mode: NodeMode,
-    /// Counts only in etcd mode.
+    /// The lifetime of sessions. It applies only in etcd mode.
     pub session_ttl: SessionTtl,
-    /// Nobody signs in with a password, as with an etcd that has only the public key for its JWTs.
+    /// Whether all sign-ins with a password are refused, as by an etcd that has only the public key for its JWTs.
     pub refuses_passwords: bool,
     /// Why the node has not started yet, if it waits for other nodes or for its operator.
     pub start_notice: watch::Sender<Option<Notice>>,
-    /// Reaches the source of a following cluster. Without one, the node has no actor for that.
+    /// Connects to the source of a following cluster. Without a connector, the node has no `FollowActor`.
     pub source_connector: Option<Arc<dyn Connector>>,
-    /// For the keys of the source. The ports check those of their clients.
+    /// The limits for the keys of the source. The ports check those of their clients.
     pub limits: Limits,
     pub backup: Arc<BackupProgress>,
     pub settings: LocalSettings,
@@ -82,12 +82,12 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The number of leases at which the memory of this node is used up, or the cluster has reached its limit.
+    /// Returns the number of leases at which the memory of this node is used up, or the cluster has reached its limit.
     pub(crate) fn leases_max(&self) -> usize {
         self.shares.leases.min(LEASES_MAX)
     }
 
-    /// The options of a node without a disk and without security.
+    /// Returns the options of a node without a disk and without security.
     pub fn new(config: &Config, shares: MemoryShares) -> Self {
         Self {
             shares,
@@ -125,15 +125,15 @@ impl Options {
 /// How a node measures and divides its disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpaceOptions {
-    /// Must exist.
+    /// The data directory, which must exist.
     pub data_dir: PathBuf,
     pub settings: DiskSettings,
-    /// Longest time between two measurements; a burst of writes triggers one earlier.
+    /// The longest time between two measurements. A burst of writes triggers one earlier.
     pub interval: Duration,
 }
 
 impl SpaceOptions {
-    /// Measures at least once a second.
+    /// Returns options that measure the disk at least once a second.
     pub fn new(data_dir: PathBuf, settings: DiskSettings) -> Self {
         Self { data_dir, settings, interval: Duration::from_secs(1) }
     }

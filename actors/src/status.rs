@@ -30,35 +30,35 @@ pub struct NodeInfo {
 pub struct NodeStatus {
     pub node: NodeInfo,
     pub uptime_ms: u64,
-    /// `None` until consensus has started.
+    /// This is `None` until consensus has started.
     pub cluster: Option<ClusterStatus>,
-    /// All zero until consensus has started.
+    /// All figures are zero until consensus has started.
     pub store: StoreStats,
-    /// `None` while the dispatcher does not answer.
+    /// This is `None` while the dispatcher does not respond.
     pub replication: Option<ReplicationStatus>,
-    /// Known even while the dispatcher does not answer.
+    /// The totals are known even while the dispatcher does not respond.
     pub replication_totals: ReplicationTotals,
-    /// `None` until consensus has started.
+    /// This is `None` until consensus has started.
     pub write_times: Option<WriteTimes>,
-    /// `None` until consensus has started.
+    /// This is `None` until consensus has started.
     pub integrity: Option<IntegrityStatus>,
     pub health: HealthReport,
-    /// Space on the filesystem of the data directory; `None` if the node keeps everything in memory.
+    /// The space on the file system of the data directory. It is `None` if the node keeps everything in memory.
     pub disk: Option<DiskPlan>,
-    /// Writes are also refused while the store is larger.
+    /// The quota of the store. Writes are also refused while the store is larger than this.
     pub quota_bytes: Option<u64>,
     pub memory: MemoryBudget,
     /// The number of leases at which this node refuses new ones.
     pub leases_max: usize,
     pub follow: FollowStatus,
-    /// `None` without a continuous backup.
+    /// This is `None` without a continuous backup.
     pub backup: Option<BackupStatus>,
     pub settings: Vec<SettingStatus>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// The worst of the components.
+    /// The worst state of any component.
     pub state: Health,
     pub components: Vec<ComponentHealth>,
 }
@@ -67,16 +67,16 @@ pub struct HealthReport {
 pub struct ComponentHealth {
     pub name: String,
     pub state: Health,
-    /// Restarts since the process started.
+    /// The number of restarts since the process started.
     pub restarts: u64,
-    /// Unix time in milliseconds at which it entered this state.
+    /// The Unix time in milliseconds at which the component entered this state.
     pub since_ms: u64,
-    /// Why it is not healthy.
+    /// Why the component is not healthy.
     pub reason: Option<String>,
     /// The component counts as failed because it was not started or checked yet.
     #[serde(skip)]
     pub is_starting: bool,
-    /// How long the last probe waited in its mailbox, or has been waiting; `None` for a component that is no actor.
+    /// How long the last probe waited in the mailbox, or has been waiting. It is `None` for a component that is not an actor.
     #[serde(skip)]
     pub mailbox_delay: Option<Duration>,
     #[serde(skip)]
@@ -107,35 +107,35 @@ pub enum FindingKind {
 pub struct CheckResult {
     pub name: &'static str,
     pub ok: bool,
-    /// Why it failed.
+    /// Why the check failed.
     pub reason: Option<String>,
 }
 
-/// Name of the check that fails while no leader has a quorum.
+/// The name of the check that fails while no leader has a quorum.
 pub const LINEARIZABLE_READ: &str = "linearizable_read";
 
-/// Writes in the replication dispatcher.
+/// The writes in the replication dispatcher.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicationStatus {
-    /// Writes admitted and not answered yet.
+    /// The number of writes that are admitted and have no result yet.
     pub pending: u64,
-    /// Keys and values of those writes, in bytes.
+    /// The size of the keys and values of those writes.
     pub pending_bytes: u64,
 }
 
-/// Counted since the process started.
+/// The totals of the dispatcher since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReplicationTotals {
-    /// Writes committed and applied.
+    /// The number of writes that were committed and applied.
     pub committed: u64,
-    /// Writes answered with an error.
+    /// The number of writes that ended with an error.
     pub failed: u64,
     pub leader_changes: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Event {
-    /// Grows by one with each event; starts at 1.
+    /// The number of the event. It starts at 1, and grows by one with each event.
     pub seq: u64,
     /// Unix time in milliseconds.
     pub time_ms: u64,
@@ -163,7 +163,7 @@ pub enum EventKind {
     Recovered,
     /// An actor panicked.
     Panicked,
-    /// An actor did not answer for too long.
+    /// An actor did not respond for too long.
     Hung,
     /// A component failed in any other way.
     Failed,
@@ -188,7 +188,7 @@ pub enum EventKind {
     Rebuilt,
     /// A damaged part of the data was replaced, and the node has kept its id.
     Repaired,
-    /// Of following another cluster.
+    /// The phase of following another cluster has changed.
     PhaseChanged,
 }
 

@@ -23,10 +23,11 @@ use super::standby::STEP_TIMEOUT;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// A sweep waits this long for the cluster to catch up with an etcd.
 const ORPHAN_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Questions to the source at once.
+/// The limit for concurrent lookups at the source.
 const LOOKUPS_MAX: usize = 64;
 
-/// Called before the changes are proposed. An implicit lease comes with its first event, so the source is not asked for it.
+/// Adds the unknown leases of these changes, before the changes are proposed. An implicit lease comes with its first event, so the source
+/// is not asked for it.
 pub(super) async fn add_new(
     session: &Session<'_>,
     connection: &Connection,
@@ -35,15 +36,16 @@ pub(super) async fn add_new(
     let without_ttl = changes.iter().filter(|change| change.implicit_lease().is_none());
     let mut ids: BTreeSet<_> = without_ttl.filter_map(KeyChange::lease).collect();
     ids.retain(|id| local_ttl(session, *id).is_none());
-    update(session, connection, ids).await.map(drop)
+    update(session, connection, ids).await?;
+    Ok(())
 }
 
-/// Regularly updates the leases that live on only one side.
+/// Regularly updates the leases that exist only here or only at the source.
 pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Infallible {
     loop {
         let swept = async {
             let (mut ended, mut listed) = list(session, connection).await?;
-            // First, since new leases may be refused until there is room for them.
+            // Ended leases go first, because new leases may be refused until there is room for them.
             ended.retain(|id| !listed.contains(id));
             let ended_with_keys = update(session, connection, ended).await?;
             // The id of an orphan may be granted again.
@@ -76,7 +78,7 @@ pub(super) async fn update_all(session: &Session<'_>, connection: &Connection) -
     set_all(session, ended, None).await
 }
 
-/// What the source says about these leases, in any order.
+/// Returns what the source says about these leases, in any order.
 pub(super) async fn look_up(
     connection: &Connection,
     ids: impl Iterator<Item = LeaseId>,
@@ -87,8 +89,10 @@ pub(super) async fn look_up(
     stream::iter(ids).map(ask).buffer_unordered(LOOKUPS_MAX).try_collect().await
 }
 
+/// Gives the longest TTL to orphans: leases that have ended at the source, although their keys remain there.
+///
 /// etcd can forget a lease and keep its keys for ever; 3.4 does so with negative ids when it restarts. The keys must not expire after a
-/// promotion either, so such a lease gets the longest TTL.
+/// promotion either.
 async fn keep_orphans(
     session: &Session<'_>,
     connection: &Connection,
@@ -119,15 +123,16 @@ async fn set_all(session: &Session<'_>, ids: Vec<LeaseId>, ttl: Option<Ttl>) -> 
     Ok(())
 }
 
-/// The local leases, and those of the source.
+/// Returns the ids of the local leases, and those of the source's leases.
 async fn list(
     session: &Session<'_>,
     connection: &Connection,
 ) -> Result<(BTreeSet<LeaseId>, BTreeSet<LeaseId>), Failure> {
     let mut local = BTreeSet::new();
     loop {
-        // In pages, because log entries wait while the leases are read.
-        let (count, after) = (local.len(), local.last().copied());
+        // The leases are read in pages, because log entries may have to wait meanwhile.
+        let count = local.len();
+        let after = local.last().copied();
         local.extend(
             session
                 .standby
@@ -154,7 +159,7 @@ async fn update(
     ids: BTreeSet<LeaseId>,
 ) -> Result<Vec<LeaseId>, Failure> {
     let mut ended_with_keys = Vec::new();
-    // No question is open while an entry is replicated: its time limit would pass.
+    // The lookups of a chunk end before its entry is proposed. An open lookup would time out while the entry is replicated.
     for ids in Vec::from_iter(ids).chunks(LEASE_UPDATES_MAX) {
         let mut leases = look_up(connection, ids.iter().copied()).await?;
         let in_use = leases.extract_if(.., |(id, ttl)| ttl.is_none() && has_keys(session, *id));
@@ -182,7 +187,7 @@ fn has_keys(session: &Session<'_>, id: LeaseId) -> bool {
     session.standby.replica.store().leases().key_count(id) > 0
 }
 
-/// `None` if the lease is unknown or has ended.
+/// Returns the TTL of a local lease, or `None` if the lease is unknown or has ended.
 fn local_ttl(session: &Session<'_>, id: LeaseId) -> Option<Ttl> {
     session
         .standby

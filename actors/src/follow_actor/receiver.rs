@@ -23,17 +23,18 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
-    /// Shows whether the source still has the same history. And etcd loses the deletes of the revision at which it has compacted,
-    /// which is then one that was applied already.
+    /// The watch repeats the last applied revision. That shows whether the source still has the same history. It also protects against
+    /// etcd, which loses the deletes of the revision at which it has compacted: that can then only be a revision that was applied already.
     AtPosition,
     AfterPosition,
 }
 
-/// What this cluster knows of the events of the position. The source must still have the same.
+/// What this cluster knows of the events at its position. The source must still have the same events.
 pub(super) enum Known {
-    /// They are in the store.
+    /// The events are in the store.
     Applied(Overlap),
-    /// They are in a staged copy. Has the [`fingerprint`] of the last one, and that of the last one which the watch has sent.
+    /// The events are in a staged copy. `expected` is the [`fingerprint`] of the last one, and `seen` that of the last one which the watch
+    /// has sent.
     Staged { expected: Option<u32>, seen: Option<u32> },
 }
 
@@ -63,11 +64,11 @@ pub(super) struct Receiver<'a> {
     connection: &'a Connection,
     parts: SourceStream<WatchPart>,
     backlog: Backlog,
-    /// Until it is checked, which is before the first entry.
+    /// This is kept until it has been checked, which happens before the first entry.
     known: Option<Known>,
-    /// Then a watch that has caught up does not mean that all is well.
+    /// Whether the events are for a copy. If so, a watch that has caught up does not mean that all is well.
     is_for_copy: bool,
-    /// Returned once the revisions before it are applied.
+    /// A failure of the watch. It is returned once the revisions before it are applied.
     failure: Option<Failure>,
 }
 
@@ -116,7 +117,9 @@ impl<'a> Receiver<'a> {
                 return Err(failure);
             }
             if let Ok(part) = timeout(IDLE_CHECK_INTERVAL, self.parts.next()).await {
-                behind_since = behind_since.filter(|_| !matches!(part, Some(Ok(WatchPart::Events { .. }))));
+                if matches!(part, Some(Ok(WatchPart::Events { .. }))) {
+                    behind_since = None;
+                }
                 self.accept_checked(part).await?;
             }
             if checked.elapsed() >= IDLE_CHECK_INTERVAL {
@@ -136,14 +139,19 @@ impl<'a> Receiver<'a> {
             (&mut self.known, &mut part)
         {
             let count = events.partition_point(|event| event.revision == position);
-            events.drain(..count).for_each(|event| known.add(event));
-            if let Some(known) = self.known.take_if(|_| !*is_fragment || !events.is_empty()) {
+            for event in events.drain(..count) {
+                known.add(event);
+            }
+            let has_whole_position = !*is_fragment || !events.is_empty();
+            if let Some(known) = self.known.take_if(|_| has_whole_position) {
                 known.check(self.session, position).await?;
             }
         }
         self.accept(part);
-        // A progress notice has passed a position without events.
-        self.known.take_if(|_| self.backlog.complete() > position);
+        // If a progress notice has passed a position without events, there is nothing left to check.
+        if self.backlog.complete() > position {
+            self.known = None;
+        }
         Ok(())
     }
 
@@ -152,6 +160,7 @@ impl<'a> Receiver<'a> {
         self.failure = match part {
             Some(Ok(WatchPart::Events { events, is_fragment })) => self.add_events(events, is_fragment).err(),
             Some(Ok(WatchPart::Progress(revision))) => {
+                // The progress notices of etcd cannot be trusted.
                 if self.connection.first_head.is_vaultdb {
                     self.backlog.complete_to(revision);
                 }
@@ -163,7 +172,8 @@ impl<'a> Receiver<'a> {
     }
 
     fn add_events(&mut self, events: Vec<SourceEvent>, is_fragment: bool) -> Result<(), Failure> {
-        let (url, last) = (&self.connection.url, events.last().map(|event| event.revision));
+        let url = &self.connection.url;
+        let last = events.last().map(|event| event.revision);
         let has_implicit_leases =
             self.session.standby.replica.store().applied().version >= version::IMPLICIT_LEASES;
         for SourceEvent { key, revision, after, implicit_ttl } in events {
@@ -190,7 +200,8 @@ impl<'a> Receiver<'a> {
         Ok(())
     }
 
-    /// A connection can die without an error. It shows when the source has revisions that the watch does not send.
+    /// Fails if the source has had revisions for too long that the watch does not send. A connection can die without an error, and only
+    /// this shows it.
     async fn check_silence(&self, behind_since: &mut Option<Instant>) -> Result<(), Failure> {
         let Session { standby, source, .. } = self.session;
         let latest =
@@ -199,7 +210,8 @@ impl<'a> Receiver<'a> {
             *behind_since = None;
             return if self.is_for_copy { Ok(()) } else { self.session.note_caught_up().await };
         }
-        match behind_since.get_or_insert_with(Instant::now).elapsed() < self.session.patience() {
+        let behind_for = behind_since.get_or_insert_with(Instant::now).elapsed();
+        match behind_for < self.session.patience() {
             true => Ok(()),
             false => Err(Failure::Silent(format!("{}: the watch sends no events", self.connection.url))),
         }

@@ -1,4 +1,4 @@
-//! What one leader keeps from one attempt to follow to the next.
+//! Holds the state that a leader keeps between its attempts to follow the source.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) struct Session<'a> {
     pub standby: &'a Standby,
     pub source: &'a Source,
     pub epoch: u64,
-    /// Since the last progress.
+    /// The number of failures since the last progress.
     pub failures: Cell<u32>,
     /// A large revision whose keys ascend only in its first parts.
     pub unsorted: Cell<Option<Revision>>,
@@ -42,9 +42,11 @@ impl<'a> Session<'a> {
         self.standby.propose(self.epoch, step).await
     }
 
-    /// A commit writes all that is staged a second time, and a disk that fills up meanwhile stops the node. So it waits for room.
+    /// Commits what is staged, once the disk has room for it. A commit writes all of it a second time, and a disk that fills up meanwhile
+    /// stops the node.
     pub async fn commit(&self, sequence: u64) -> Result<(), Failure> {
-        let (state, follow) = (&self.standby.state, self.standby.replica.store().follow());
+        let state = &self.standby.state;
+        let follow = self.standby.replica.store().follow();
         let bytes = follow.staging().map_or(0, |staging| staging.bytes);
         while state.options.disk_budget.plan().room_bytes < bytes {
             let name = &state.info.name;
@@ -57,7 +59,7 @@ impl<'a> Session<'a> {
         self.propose(FollowStep::Commit { sequence }).await
     }
 
-    /// How long the source may take for a page, or for events that it is known to have.
+    /// Returns how long the source may take for a page, or for events that it is known to have.
     pub fn patience(&self) -> Duration {
         self.patience.get()
     }
@@ -66,7 +68,7 @@ impl<'a> Session<'a> {
         self.patience.set(PATIENCE_MAX.min(self.patience() * 2));
     }
 
-    /// Tells all nodes, unless they know.
+    /// Replicates the current problem, or its end, to all nodes. It does nothing if they know it already.
     pub async fn note_problem(&self, problem: Option<&str>) -> Result<(), Failure> {
         let state = self.standby.replica.store().follow();
         let noted = state.following.as_ref().and_then(|following| following.problem.as_deref());

@@ -67,9 +67,9 @@ struct Watch {
     node: Arc<NodeState>,
     options: SpaceOptions,
     ballast: Ballast,
-    /// The state in the last event, or `None` if that said that the disk cannot be measured.
+    /// The state that was last reported. It is `None` if the last report said that the disk cannot be measured.
     reported: Option<DiskState>,
-    /// The ballast could not be changed. That is logged once, and it does not grow until the state changes.
+    /// Whether the ballast could not be changed. That is logged once, and the ballast does not grow until the state changes.
     has_ballast_failed: bool,
     history_reported_at: Option<Instant>,
 }
@@ -101,7 +101,9 @@ impl Watch {
             // The last plan stays in force.
             Err(error) => {
                 let reason = format!("cannot measure the free space of the data directory: {error}");
-                if self.reported.take().is_some() {
+                let was_measurable = self.reported.is_some();
+                self.reported = None;
+                if was_measurable {
                     self.node.events.push(ComponentId::Disk, EventKind::Degraded, &reason);
                 }
                 self.node.passive(ComponentId::Disk).set_health(HealthState::degraded(reason));
@@ -109,7 +111,10 @@ impl Watch {
             }
         };
         let plan = self.node.options.disk_budget.measure(&self.options.settings, volume);
-        self.has_ballast_failed &= self.reported == Some(plan.state);
+        // After a change of the state, the ballast may try to grow again.
+        if self.reported != Some(plan.state) {
+            self.has_ballast_failed = false;
+        }
         self.resize_ballast(volume.ballast_bytes, plan.ballast_bytes);
         self.report(&plan);
     }

@@ -1,6 +1,6 @@
 //! Checks every component at each tick, and reports it as healthy, degraded or failed.
 //!
-//! Has its own arbiter, so that it runs while any other actor hangs. It restarts nothing: the supervisor does.
+//! The monitor has its own arbiter, so that it runs while any other actor hangs. It restarts nothing: the supervisor does.
 //! Invariant: nothing that it waits for delays the next tick, and load alone never makes an actor fail
 //! ([`crate::runtime::hang_detection`]).
 
@@ -57,7 +57,7 @@ pub(crate) struct HealthMonitor {
     time: RunningTime,
     ticks: u32,
     hysteresis: HashMap<ComponentId, Hysteresis>,
-    /// Probes that were not answered yet, with the generation of the actor.
+    /// The probes that have no response yet, each with the generation of its actor.
     probes: HashMap<ComponentId, (u64, Silence)>,
     checks: Vec<(ComponentId, Box<dyn Check>)>,
     /// The last read of the store, and the running time at which it began.
@@ -65,7 +65,7 @@ pub(crate) struct HealthMonitor {
     store_errors: u32,
     is_reading_process_stats: bool,
     process_stats: Option<Result<ProcessStats, String>>,
-    /// The first request after a tick builds it, and later ones share it.
+    /// The cached report. The first request after a tick builds it, and later ones share it.
     report: Option<Arc<HealthReport>>,
     exit_notice: ExitNotice,
 }
@@ -121,7 +121,7 @@ impl HealthMonitor {
         self.ticks.is_multiple_of(TICKS_PER_FULL_CHECK)
     }
 
-    /// Sends a probe, unless the last one is not answered yet.
+    /// Sends a probe to an actor. If the last probe has no response yet, it checks that delay instead.
     fn probe_actor(&mut self, actor: &dyn Component, ctx: &mut Context<Self>) {
         let state = actor.state().clone();
         let now = self.time.get();
@@ -140,19 +140,19 @@ impl HealthMonitor {
             return;
         }
         // Without an actor there is nothing to report: the supervisor is restarting it.
-        let Some(answer) = actor.probe() else { return };
+        let Some(response) = actor.probe() else { return };
         self.probes.insert(state.id, (generation, Silence::new(now)));
         let sent = Instant::now();
-        ctx.spawn(wrap_future(answer).map(move |is_answered, this: &mut Self, _| {
+        ctx.spawn(wrap_future(response).map(move |has_responded, this: &mut Self, _| {
             let Some((probed, silence)) = this.probes.get(&state.id).copied() else { return };
             if probed != generation || state.generation() != generation {
                 return;
             }
             this.probes.remove(&state.id);
             // The end of an actor is reported by its exit notice.
-            if is_answered {
+            if has_responded {
                 state.set_mailbox_delay(sent.elapsed());
-                // A slow answer does not count as healthy.
+                // A slow response does not count as healthy.
                 let found = this.health_for_delay(silence.duration(this.time.get()));
                 this.report(&state, found);
             }
@@ -167,8 +167,8 @@ impl HealthMonitor {
         }
     }
 
-    /// For a probe that is not answered yet. A hang names the actor that was probed, because the supervisor may have
-    /// replaced it since.
+    /// Reports a probe that has no response yet. A hang names the generation of the actor that was probed, because the supervisor may have
+    /// replaced the actor since.
     fn check_delay(&mut self, state: &ComponentState, delay: Duration, hung_generation: Option<u64>) {
         if delay < self.state.options.health.probe_degraded {
             return;
@@ -208,7 +208,7 @@ impl HealthMonitor {
         let key = Key::new(PROBE_KEY).expect("a valid key");
         let read = spawn_blocking(move || {
             let result = replica.get(&key).map(drop);
-            // Only news wakes the monitor.
+            // The monitor is woken only for an error or a recovery.
             if result.is_err() || component.health().health != Health::Healthy {
                 monitor.do_send(StoreRead(result));
             }
@@ -268,7 +268,7 @@ impl HealthMonitor {
         }
     }
 
-    /// Reported without hysteresis, and with events of its own while the node is rebuilt.
+    /// Reports the integrity of the data. This uses no hysteresis, and has events of its own while the node is rebuilt.
     fn check_integrity(&self, status: Option<&ClusterStatus>) {
         let Some((replica, status)) = self.state.replica().zip(status) else { return };
         let integrity = replica.integrity();
@@ -337,7 +337,7 @@ impl Handler<Tick> for HealthMonitor {
         self.run_checks(status.as_ref());
         self.check_integrity(status.as_ref());
         self.report = None;
-        // Not `run_interval`, which makes up for late ticks in a burst. The answers to probes would wait for its end, and count as slow.
+        // `run_interval` would make up for late ticks in a burst. The responses to probes would wait for its end, and count as slow.
         ctx.notify_later(Tick, self.state.options.health.probe_interval);
     }
 }
@@ -375,7 +375,7 @@ struct Hysteresis {
 }
 
 impl Hysteresis {
-    /// Whether to report `found` in place of `current`, which may come from an earlier monitor or from the supervisor.
+    /// Returns whether to report `found` in place of `current`, which may come from an earlier monitor or from the supervisor.
     fn accepts(&mut self, current: &HealthState, found: &HealthState, better_checks_min: u64) -> bool {
         let was_checked = current.activity != Activity::Starting;
         if found.health < current.health && was_checked {

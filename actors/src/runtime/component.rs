@@ -1,4 +1,4 @@
-//! The components of a node, and the health of each, readable while the component itself hangs.
+//! Defines the components of a node and the health of each, which stays readable while the component itself hangs.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use vaultdb_kv::{unix_ms, Health};
 use crate::runtime::process_stats::{current_thread, SystemStats, ThreadStats};
 use crate::status::Finding;
 
-/// In the order in which components are reported. Those with the same name are reported as one.
+/// The components, in the order in which they are reported. Those with the same name are reported as one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum ComponentId {
     Supervisor,
@@ -28,7 +28,7 @@ pub(crate) enum ComponentId {
     Watch(u32),
     Dispatcher,
     Health,
-    /// Leader, quorum and peers.
+    /// The leader, the quorum and the peers.
     Cluster,
     /// Whether another cluster takes this node for its member.
     Identity,
@@ -55,7 +55,7 @@ pub(crate) enum ComponentId {
 }
 
 impl ComponentId {
-    /// The name in status, events and metrics.
+    /// Returns the name that appears in the status, in events and in metrics.
     pub fn name(self) -> &'static str {
         match self {
             ComponentId::Supervisor => "supervisor",
@@ -95,11 +95,11 @@ impl fmt::Display for ComponentId {
 /// The reason given for a component that was not started or checked yet.
 pub(crate) const STARTING: &str = "the node is starting";
 
-/// Health, with the reason unless healthy.
+/// The health of a component, with a reason unless it is healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HealthState {
     pub health: Health,
-    /// Holds no figure that changes all the time, because each change is recorded as an event.
+    /// The reason must not contain a figure that changes all the time, because each change is recorded as an event.
     pub reason: Option<String>,
     pub findings: Vec<Finding>,
     pub activity: Activity,
@@ -131,7 +131,7 @@ impl HealthState {
         Self { activity: Activity::Starting, ..Self::failed(STARTING) }
     }
 
-    /// Healthy if there are no reasons, and degraded otherwise.
+    /// Returns a healthy state if there are no reasons, and a degraded one otherwise.
     pub fn of_reasons(reasons: impl IntoIterator<Item = String>) -> Self {
         let joined = reasons.into_iter().reduce(|all, next| format!("{all}; {next}"));
         joined.map_or_else(Self::healthy, Self::degraded)
@@ -161,7 +161,7 @@ pub(crate) struct ComponentState {
     /// The kernel's directory about the thread of the actor.
     thread: Mutex<Option<PathBuf>>,
     event_loop: Mutex<Option<RuntimeMetrics>>,
-    /// With the Unix time in milliseconds at which the health, not only the reason, changed last.
+    /// The health, and the Unix time in milliseconds at which it last changed. A new reason alone does not count as a change.
     health: Mutex<(HealthState, u64)>,
 }
 
@@ -194,7 +194,7 @@ impl ComponentState {
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How long the last probe waited in the mailbox, or has been waiting.
+    /// Returns how long the last probe waited in the mailbox, or has been waiting.
     pub fn mailbox_delay(&self) -> Option<Duration> {
         let us = self.mailbox_delay_us.load(Ordering::Relaxed);
         (us != NOT_MEASURED).then(|| Duration::from_micros(us))
@@ -205,19 +205,19 @@ impl ComponentState {
         self.mailbox_delay_us.store(us, Ordering::Relaxed);
     }
 
-    /// Called on the thread of the actor.
+    /// Records the current thread as that of the actor.
     pub fn set_thread(&self) {
         *self.thread.lock() = current_thread();
         *self.event_loop.lock() = Some(Handle::current().metrics());
     }
 
-    /// Whether the thread of the actor waits for events. It is then in no handler, so it cannot hang.
+    /// Returns whether the thread of the actor waits for events. It is then in no handler, so it cannot hang.
     pub fn is_thread_idle(&self) -> bool {
-        // tokio counts both when the thread parks and when it goes on.
+        // tokio counts both when the thread parks and when it goes on, so an odd count means that it is parked.
         self.event_loop.lock().as_ref().is_some_and(|metrics| metrics.worker_park_unpark_count(0) % 2 == 1)
     }
 
-    /// `None` if the actor has no thread yet, or the kernel does not tell.
+    /// Returns the kernel's statistics of the actor's thread, or `None` if it has no thread yet or the kernel provides none.
     pub fn thread_stats(&self, source: &dyn SystemStats) -> Option<ThreadStats> {
         source.thread(self.thread.lock().as_deref()?).ok()
     }
@@ -230,7 +230,7 @@ impl ComponentState {
         self.health.lock().clone()
     }
 
-    /// Returns whether anything changed.
+    /// Sets the health. Returns whether anything has changed.
     pub fn set_health(&self, new: HealthState) -> bool {
         let (health, since_ms) = &mut *self.health.lock();
         if *health == new {

@@ -1,4 +1,4 @@
-//! What following needs of the source, an etcd or the etcd port of another VaultDB, as object-safe traits.
+//! Defines what a following cluster needs of its source, as object-safe traits. The source is an etcd, or the etcd port of another VaultDB.
 //!
 //! The caller limits the time of each call by dropping it, and decides about retries. After an error or a timeout it drops the
 //! [`SourceClient`] and opens another one, so an implementation need not reconnect.
@@ -14,7 +14,7 @@ use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::{LeaseId, Revision, Tokens, Ttl, Versioned};
 
 pub type SourceFuture<T> = BoxFuture<'static, Result<T, SourceError>>;
-/// Ends after its first error. Reads only a limited amount ahead.
+/// A stream that ends after its first error, and reads only a limited amount ahead.
 pub type SourceStream<T> = BoxStream<'static, Result<T, SourceError>>;
 
 pub trait Connector: fmt::Debug + Send + Sync + 'static {
@@ -26,17 +26,18 @@ pub trait Connector: fmt::Debug + Send + Sync + 'static {
 ///
 /// Each key and value has its own allocation: in a cache, a slice would keep its whole message alive.
 pub trait SourceClient: Send + Sync + 'static {
-    /// A linearizable read.
+    /// Returns the identity and the current revision of the source, with a linearizable read.
     fn head(&self) -> SourceFuture<SourceHead>;
-    /// The keys from `from` on, in order, as they were at `revision`. `from` is empty for all keys. There is at least one page.
+    /// Streams the keys from `from` on, in order, as they were at `revision`. `from` is empty for all keys. There is at least one page.
     fn pages(&self, revision: Revision, from: Bytes) -> SourceStream<SourcePage>;
-    /// All changes of all keys from `revision` on. Never ends without an error; fails if the member loses its leader.
+    /// Streams all changes of all keys from `revision` on. The stream never ends without an error, and fails if the member loses its
+    /// leader.
     fn watch(&self, revision: Revision) -> SourceStream<WatchPart>;
-    /// The TTL with which the lease was granted; `None` if it has ended.
+    /// Returns the TTL with which the lease was granted, or `None` if it has ended.
     fn lease(&self, id: LeaseId) -> SourceFuture<Option<Ttl>>;
-    /// All leases, in any order.
+    /// Returns the ids of all leases, in any order.
     fn leases(&self) -> SourceFuture<Vec<LeaseId>>;
-    /// A linearizable read. `None` if they still have this [version](SourceCredentials::version).
+    /// Reads the credentials with a linearizable read. Returns `None` if they still have this [version](SourceCredentials::version).
     fn credentials(&self, known_version: Option<u64>) -> SourceFuture<Option<SourceCredentials>>;
 }
 
@@ -44,17 +45,17 @@ pub trait SourceClient: Send + Sync + 'static {
 pub struct SourceCredentials {
     /// An etcd has no tokens, and hands out no passwords.
     pub all: Tokens,
-    /// Changes with them. `None` if the source has no such number.
+    /// A number that changes with the credentials. It is `None` if the source has no such number.
     pub version: Option<u64>,
     /// The names of users and roles that are beyond this cluster's limits.
     pub too_large: Vec<String>,
-    /// Of the cluster secret of a VaultDB.
+    /// The mark of the cluster secret, if the source is a VaultDB.
     pub secret_mark: Option<[u8; 8]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceHead {
-    /// As in the header of etcd's answers.
+    /// The id of the cluster, as in the header of etcd's responses.
     pub cluster_id: u64,
     pub revision: Revision,
     /// The clusters that the source follows, directly or through others.
@@ -63,7 +64,7 @@ pub struct SourceHead {
     pub is_vaultdb: bool,
 }
 
-/// A few megabytes at most, unless one value is larger.
+/// A page of keys. It has a few megabytes at most, unless one value is larger.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourcePage {
     /// The keys may be beyond this cluster's limits.
@@ -74,10 +75,10 @@ pub struct SourcePage {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceEvent {
-    /// May be beyond this cluster's limits.
+    /// The key may be beyond this cluster's limits.
     pub key: Bytes,
     pub revision: Revision,
-    /// `None` if the key was deleted.
+    /// This is `None` if the key was deleted.
     pub after: Option<Versioned>,
     /// The TTL of [`KeyEvent::new_lease`](vaultdb_kv::KeyEvent::new_lease), if the source is a VaultDB.
     pub implicit_ttl: Option<Ttl>,
@@ -85,7 +86,7 @@ pub struct SourceEvent {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchPart {
-    /// In the order of the source, and a few megabytes at most, unless one value is larger.
+    /// Events in the order of the source. They have a few megabytes at most, unless one value is larger.
     Events {
         events: Vec<SourceEvent>,
         /// The next part may have further events of the last revision.
@@ -99,10 +100,11 @@ const CHECK_URL: &str = "Check that the URL is that of the port for etcd clients
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SourceError {
-    /// A retry, or another member, may help. Never contains credentials.
+    /// A retry, or another member, may help. The reason never contains credentials.
     #[error("{reason}")]
     Unavailable { reason: String },
-    /// A retry does not help: wrong credentials, missing permissions, unusable certificates. Never contains credentials.
+    /// A retry does not help, as with wrong credentials, missing permissions or unusable certificates. The reason never contains
+    /// credentials.
     #[error("{reason}")]
     Refused { reason: String },
     /// Like `Refused`, for a missing permission.

@@ -1,4 +1,4 @@
-//! What a check is given, and what it returns.
+//! Defines what a check is given, and what it returns.
 
 use std::time::Duration;
 
@@ -16,23 +16,23 @@ use crate::source::status::FollowStatus;
 
 /// What all checks of one tick are based on.
 pub(crate) struct Observation<'a> {
-    /// Running time of the process, so that a pause does not count against a component.
+    /// The running time of the process. It excludes pauses, so that they do not count against a component.
     pub now: Duration,
     pub clocks: Clocks,
-    /// The latest stats, or why the kernel did not provide them; `None` before the first answer.
+    /// The latest statistics, or why the kernel did not provide them. It is `None` until they were first read.
     pub process: Option<&'a Result<ProcessStats, String>>,
-    /// `None` until consensus has started.
+    /// This is `None` until consensus has started.
     pub replica: Option<(&'a dyn Replica, &'a ClusterStatus)>,
     pub connections: &'a [ConnectionUsage],
     /// The number of leases at which this node refuses new ones.
     pub leases_max: usize,
-    /// `None` in a cluster without security.
+    /// This is `None` in a cluster without security.
     pub secrets: Option<&'a ClusterSecrets>,
-    /// Of the operator's certificate.
+    /// The expiry of the operator's certificate.
     pub expiry: Option<Expiry>,
-    /// `None` if the node watches no files with keys for JWTs.
+    /// This is `None` if the node watches no files with keys for JWTs.
     pub jwt_concerns: Option<Vec<String>>,
-    /// `None` if the node cannot follow.
+    /// This is `None` if the node cannot follow another cluster.
     pub follow: Option<&'a FollowStatus>,
     pub backup: &'a BackupProgress,
     /// Whether the node was started with any setting of the cluster.
@@ -41,7 +41,7 @@ pub(crate) struct Observation<'a> {
 }
 
 pub(crate) trait Check: Send {
-    /// `None` if nothing is known yet.
+    /// Returns the health of the component, or `None` if nothing is known yet.
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState>;
 }
 
@@ -63,7 +63,7 @@ impl HoldTimer {
     }
 }
 
-/// Something that is over when it is noticed, and reported for a while.
+/// A problem that is already over when it is noticed, and is therefore reported for a fixed time.
 #[derive(Default)]
 pub(super) struct Incident(Option<(HealthState, Duration)>);
 

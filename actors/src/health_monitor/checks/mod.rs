@@ -1,4 +1,4 @@
-//! The checks of the components that are no actors. A check reads only memory and never blocks.
+//! Checks the components that are not actors. A check reads only memory and never blocks.
 //!
 //! To check another component, implement [`Check`] and add a line to [`all`].
 

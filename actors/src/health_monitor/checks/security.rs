@@ -13,7 +13,7 @@ use crate::runtime::component::HealthState;
 
 #[derive(Default)]
 pub(super) struct Security {
-    /// Found once: the secrets do not change while the process runs.
+    /// The concern about the secrets. It is computed once, because they do not change while the process runs.
     secret_concern: Option<Option<String>>,
 }
 
