@@ -1,6 +1,6 @@
 //! Applies the rules of [`Caller`] to HTTP: where the token is, what each route needs, and how a refusal is worded.
 //!
-//! Invariant: a request without a token or a certificate is refused at once, before it takes a place or learns anything.
+//! Invariant: a request without a token or a certificate is refused at once, before it takes a permit or learns anything.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -36,7 +36,7 @@ impl From<Denied> for Problem {
             Denied::OutdatedJwt => {
                 (Code::Unauthenticated, "the token is for another revision of the users and roles")
             }
-            // Not 401, after which clients would not repeat the request. This also happens while the node starts.
+            // Clients would not repeat the request after a 401, so this is another error. It also happens while the node starts.
             Denied::Unchecked(ReadError::Overloaded) => {
                 (Code::NoLeader, "the token cannot be checked: too many unknown tokens wait for the leader")
             }
@@ -58,7 +58,7 @@ impl From<Denied> for Problem {
     }
 }
 
-/// Not identified yet.
+/// Returns the sender of a request, who is not identified yet.
 pub(crate) fn caller_of(worker: &Worker, http: &HttpRequest) -> Caller {
     match worker.has_users() {
         true => {
@@ -70,7 +70,7 @@ pub(crate) fn caller_of(worker: &Worker, http: &HttpRequest) -> Caller {
     }
 }
 
-/// On a route that needs no token, the caller stays anonymous.
+/// Identifies the caller. On a route that needs no token, the caller stays anonymous.
 pub(crate) async fn authenticate(
     worker: &Worker,
     http: &HttpRequest,
@@ -110,34 +110,35 @@ fn is_public(worker: &Worker, access: Access) -> bool {
     access == Access::Public || (access == Access::Metrics && worker.shared.options.metrics_public)
 }
 
-/// Requests that work without a quorum cannot wait until a leader confirms their token. Nor can a keepalive: the
-/// confirmation waits until this node has applied all entries.
+/// Decides whether a leader must confirm the token of a request.
+///
+/// Requests that work without a quorum cannot wait for that. Nor can a keepalive, because the confirmation waits until this node has
+/// applied all entries.
 fn token_check(worker: &Worker, route: Route, verb: Verb, params: &Params) -> TokenCheck {
     let needs_no_leader = |wanted: Freshness| {
         wanted.consistency == Consistency::Stale
             && wanted.min_revision.is_none_or(|least| least <= worker.node.revision())
     };
     let freshness = params.freshness(worker.shared.options.read_consistency);
-    match (route.has(Flag::Diagnostic) && verb.is_read())
-        || route.has(Flag::Faults)
-        || route == Route::KeepAlive
-        || (route.reads_state(verb) && freshness.is_ok_and(needs_no_leader))
-    {
-        true => TokenCheck::BestEffort,
-        false => TokenCheck::Strict,
+    let is_diagnostic = route.has(Flag::Diagnostic) && verb.is_read();
+    let is_local_read = || route.reads_state(verb) && freshness.is_ok_and(needs_no_leader);
+    if is_diagnostic || route.has(Flag::Faults) || route == Route::KeepAlive || is_local_read() {
+        TokenCheck::BestEffort
+    } else {
+        TokenCheck::Strict
     }
 }
 
-/// The token in `Authorization: Bearer …`.
+/// Returns the token in `Authorization: Bearer …`.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = str::from_utf8(headers.get(AUTHORIZATION)?.as_bytes()).ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| trim(token))
 }
 
-/// `raw_key` is the key in the path, still encoded.
+/// Checks the caller's rate limit, and its right to use the route. `raw_key` is the key in the path, still encoded.
 ///
 /// # Errors
-/// 403 `forbidden`, 429 `rate_limited`; 400 or 413 if the path should have a key but has none.
+/// Fails with 403 `forbidden` or 429 `rate_limited`, and with 400 or 413 if the path lacks a valid key that it should have.
 pub(crate) fn authorize(
     worker: &Worker,
     caller: &Caller,

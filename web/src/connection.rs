@@ -1,5 +1,5 @@
-//! The connection of a client, over TCP or TLS. Closes it when actix-http would wait for a client that may no longer be
-//! there to read its answer.
+//! Reads and writes the connection of a client, over TCP or TLS. It closes the connection when actix-http would wait for a client that may
+//! no longer be there to read its response.
 
 use std::future::Future;
 use std::io;
@@ -22,8 +22,8 @@ use crate::pipeline::Pipeline;
 use crate::response::unreadable;
 use crate::worker::Shared;
 
-/// How long a client that has closed its sending side gets to wait for each part of its answer. TCP does not tell
-/// whether it still reads, like `nc`, or is gone.
+/// How long a client that has closed its sending side may wait for each piece of its response. TCP does not tell whether such a client
+/// still reads, like `nc`, or is gone.
 const HALF_CLOSED_WAIT: Duration = Duration::from_secs(1);
 
 type Timer = Option<Pin<Box<Sleep>>>;
@@ -38,37 +38,40 @@ pub(crate) struct Connection {
     ///
     /// The socket notices a client that stops reading. It does so below TLS, whose buffer would hide the stall.
     /// The connection notices a client that sends a request and then closes its sending side. It does so above TLS, so that the
-    /// messages of TLS itself count neither as a request nor as an answer.
+    /// messages of TLS itself count neither as a request nor as a response.
     stream: Box<dyn Transport>,
-    /// Whether data was received since the last was sent.
+    /// Whether data has been received since data was last sent.
     is_asked: bool,
-    /// Runs once the client has closed its sending side before the end of a response.
+    /// This timer runs once the client has closed its sending side before the end of a response.
     half_closed: Timer,
     /// Whether the last write or flush has to wait for the client.
     is_blocked: bool,
     pipeline: Pipeline,
-    /// Received, but not handed to actix-http yet.
+    /// The bytes that were received, but not handed to actix-http yet.
     held_back: Bytes,
     /// The unsent rest of the response to a request that no handler sees.
     explanation: Option<Bytes>,
-    place: Option<Place>,
+    /// Counts the connection against the limits of the port until it is dropped.
+    permit: Option<Place>,
     certificate: Option<Rc<ShownCertificate>>,
 }
 
 impl Connection {
+    /// Admits a new connection, and performs the TLS handshake if the port has TLS.
+    ///
     /// # Errors
-    /// If the client's address has too many connections, or if a TLS handshake fails, takes too long, or is not complete
-    /// when the server stops.
+    /// Fails if the client's address has too many connections. Also fails if the handshake fails, takes too long, or is not complete when
+    /// the server stops.
     pub(crate) async fn open(stream: TcpStream, shared: &Shared) -> io::Result<Self> {
         let options = &shared.options;
         let client = stream.peer_addr()?;
-        let place = shared.connection_limit.admit(client.ip())?;
+        let permit = shared.connection_limit.admit(client.ip())?;
         let socket = Socket::new(stream, options.stall_timeout, options.tcp_user_timeout);
         let (stream, certificate): (Box<dyn Transport>, _) = match &options.tls {
             None => (Box::new(socket), None),
             Some(tls) => {
                 let handshake = accept_client(socket, tls, shared.edge.certificates.as_ref());
-                let handshake = unless_expired(place.spare().cloned(), handshake);
+                let handshake = unless_expired(permit.spare().cloned(), handshake);
                 let (stream, certificate) = tokio::select! {
                     () = shared.stop.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),
                     accepted = timeout(options.request_head_timeout, handshake) => accepted??,
@@ -76,7 +79,7 @@ impl Connection {
                 (Box::new(stream), certificate)
             }
         };
-        Ok(Self { place: Some(place), certificate, ..Self::new(Some(client), stream) })
+        Ok(Self { permit: Some(permit), certificate, ..Self::new(Some(client), stream) })
     }
 
     pub(crate) fn new(client: Option<SocketAddr>, stream: Box<dyn Transport>) -> Self {
@@ -91,7 +94,7 @@ impl Connection {
             pipeline,
             held_back,
             explanation: None,
-            place: None,
+            permit: None,
             certificate: None,
         }
     }
@@ -104,9 +107,9 @@ impl Connection {
         self.certificate.clone()
     }
 
-    /// `None` within the limits of connections.
+    /// Returns the spare permit of a connection above the limits, and `None` for any other connection.
     pub(crate) fn spare(&self) -> Option<Arc<Spare>> {
-        self.place.as_ref()?.spare().cloned()
+        self.permit.as_ref()?.spare().cloned()
     }
 
     pub(crate) fn pipeline(&self) -> Pipeline {
@@ -135,7 +138,7 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// Answers a first request whose head is late. The error ends the connection.
+    /// Responds with 408 to a first request whose head is late. The returned error ends the connection.
     fn poll_time_out(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.explanation.get_or_insert_with(unreadable::late_head);
         ready!(self.poll_explain(cx))?;
@@ -143,6 +146,7 @@ impl Connection {
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
+    /// Reads from the stream. If the client has closed its sending side while it may await a response, actix-http is not told at once.
     fn poll_receive(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
@@ -151,6 +155,7 @@ impl Connection {
             self.pipeline.next_epoch();
             return Poll::Ready(Ok(()));
         }
+        // A read without bytes means that the client has closed its sending side.
         self.pipeline.note_end_of_input();
         if let Some(wait) = &mut self.half_closed {
             if !self.pipeline.is_idle() {
@@ -159,7 +164,7 @@ impl Connection {
                     wait.as_mut().reset(Instant::now() + HALF_CLOSED_WAIT);
                 }
                 ready!(wait.as_mut().poll(cx));
-                // At the regular end, actix-http would wait until it has an answer.
+                // After a regular end of the input, actix-http would wait until it has a response. An error ends that wait.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
         } else if self.is_asked || !self.pipeline.is_idle() {
@@ -172,13 +177,13 @@ impl Connection {
     }
 }
 
-/// Ends the work of a connection when its spare place expires.
+/// Ends the work of a connection when its spare permit expires.
 pub(crate) fn unless_expired<T, E: From<io::Error>>(
     spare: Option<Arc<Spare>>,
     work: impl Future<Output = Result<T, E>>,
 ) -> impl Future<Output = Result<T, E>> {
     let Some(spare) = spare else { return Either::Left(work) };
-    // Boxed, so that all other connections stay small.
+    // The future is boxed, so that those of all other connections stay small.
     Either::Right(Box::pin(async move {
         tokio::select! {
             biased;
@@ -216,7 +221,7 @@ impl AsyncRead for Connection {
         }
         match buffer.filled().len() > before {
             true => Poll::Ready(Ok(())),
-            // `Pipeline::run` wakes the server.
+            // All bytes are held back. `Pipeline::run` wakes the server when it can have more.
             false => Poll::Pending,
         }
     }
@@ -225,7 +230,8 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if !this.pipeline.owes_answer() && this.explanation.is_none() {
+        // If no handler has a response to write, these bytes come from actix-http itself, and may be a refusal without a reason.
+        if !this.pipeline.owes_response() && this.explanation.is_none() {
             this.explanation = unreadable::explain(bytes);
         }
         // actix-http offers its own bytes again until they count as written, and then closes the connection.

@@ -1,7 +1,7 @@
 //! The HTTP server of a node.
 //!
-//! Turns every request into calls of the actors. Invariants: a request ends by its timeout, and an answer never claims
-//! more than the node knows.
+//! It turns every request into calls of the actors. Invariants: a request ends by its timeout, and a response never claims more than the
+//! node knows.
 //!
 //! Where to start reading:
 //!
@@ -54,7 +54,7 @@ pub use response::status_json;
 use crate::connection::{unless_expired, Connection};
 use crate::dashboard::cluster::Hub;
 use crate::dashboard::traffic_history::{record_traffic, TrafficHistory};
-use crate::pipeline::{AnswerBody, Pipeline};
+use crate::pipeline::{Pipeline, ResponseBody};
 use crate::request_counters::RequestCounters;
 use crate::response::unsent_answers::UnsentAnswers;
 use crate::router::Router;
@@ -68,8 +68,8 @@ pub struct ServerHandle {
 }
 
 impl ServerHandle {
-    /// Stops at once, even if the returned future is dropped; it resolves when the server has stopped. A graceful
-    /// stop first answers the requests in flight.
+    /// Begins to stop the server, even if the returned future is dropped. The future resolves when the server has stopped. A graceful stop
+    /// first completes the requests in flight.
     pub fn stop(&self, graceful: bool) -> impl Future<Output = ()> {
         self.stop.send();
         self.server.stop(graceful)
@@ -80,7 +80,7 @@ impl ServerHandle {
 /// must be awaited in a running actix system.
 ///
 /// # Errors
-/// If the listener cannot be used.
+/// Fails if the listener cannot be used.
 pub fn serve(
     listener: TcpListener,
     workers: usize,
@@ -103,12 +103,12 @@ pub fn serve(
     actix_web::rt::spawn(record_traffic(Arc::downgrade(&history), Arc::downgrade(&shared)));
     let hub = Arc::new(Hub::default());
     raise_backlog(&listener)?;
-    // Not `HttpServer`: it accepts no other connections than actix's own.
+    // `HttpServer` is not used, because it accepts only actix's own types of connections.
     let server = Server::build()
         .workers(workers)
         .max_concurrent_connections(shared.connection_limit.places().div_ceil(workers))
         .disable_signals()
-        // actix-server counts whole seconds, and with none it would drop the answers in flight at once.
+        // actix-server counts whole seconds, and with zero it would drop the responses in flight at once.
         .shutdown_timeout(options.shutdown_timeout.as_secs().max(1))
         .listen("http", listener, move || {
             let router = Router::new(node.worker(), shared.clone(), history.clone(), hub.clone());
@@ -139,12 +139,13 @@ fn serve_connections(
     });
     let open = fn_service(move |stream: TcpStream| {
         let shared = Arc::clone(&shared);
-        // Boxed, or each connection would keep the memory of a TLS handshake for as long as it is open.
+        // Without the box, each connection would keep the memory of a TLS handshake for as long as it is open.
         Box::pin(async move { Connection::open(stream, &shared).await.map_err(DispatchError::Io) })
     });
     open.and_then(http)
 }
 
+/// Builds the HTTP/1 service that decodes the requests of a connection and passes them to `serve`.
 fn http_service<F: Future<Output = ServiceResponse> + 'static>(
     stop: StopSignal,
     options: &WebOptions,
@@ -156,7 +157,7 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
     Error = DispatchError,
     InitError = (),
 > {
-    // `Router` finds routes itself: see `route`.
+    // The application has no routes of its own, because `Router` finds them in the table of `route.rs`.
     let app = App::new().default_service(fn_service(move |request| serve(request).map(Ok)));
     let app =
         apply_fn_factory(map_config(app, |()| AppConfig::default()), |mut request: Request, app: &_| {
@@ -167,14 +168,17 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
                 request.extensions_mut().insert(Rc::clone(certificate));
             }
             let served = Pipeline::begin(&mut request);
-            let answer = app.call(request);
+            let responding = app.call(request);
             async move {
-                answer.await.map(|answer| answer.map_body(|_, body| AnswerBody { body, _served: served }))
+                // The request counts as being served until the body of its response is dropped.
+                responding
+                    .await
+                    .map(|response| response.map_body(|_, body| ResponseBody { body, _served: served }))
             }
         });
     HttpService::build()
         .keep_alive(options.idle_timeout)
-        // Zero turns it off. `Pipeline::run` limits that time.
+        // Zero turns this timeout off. `Pipeline::run` limits the time for a head instead.
         .client_request_timeout(Duration::ZERO)
         .client_disconnect_timeout(options.disconnect_timeout)
         .graceful_shutdown_signal(move || {

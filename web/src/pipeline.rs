@@ -1,8 +1,11 @@
-//! Limits the requests that a client sends without waiting for answers. actix-http would decode all that it has received at
-//! once, thousands of small ones, of which each takes about 5 KB. Also limits the time for the head of each request. The timer of
-//! actix-http is off, because it also runs while an earlier request is served, and then answers that one with 408.
+//! Limits the requests that a client sends without waiting for responses. actix-http would decode all that it has received at once. That
+//! can be thousands of small requests, each of which takes about 5 KB.
 //!
-//! actix-http attaches the data of the connection to each request that it decodes. The references to it tell how many wait.
+//! This file also limits the time for the head of each request. The timer of actix-http is off, because it also runs while an earlier
+//! request is served, and then fails that request with 408.
+//!
+//! actix-http attaches the data of the connection to each request that it decodes. So the number of references to that data tells how many
+//! requests wait.
 
 use std::cell::{Cell, OnceCell};
 use std::future::{poll_fn, Future};
@@ -22,7 +25,7 @@ use vaultdb_kv::Revision;
 
 use crate::route::Route;
 
-/// Requests that wait for an earlier one to be answered. actix-http decodes no more once there are 16.
+/// The limit for requests that wait for the response to an earlier one. actix-http decodes no more once there are 16.
 pub(crate) const WAITING_MAX: usize = 15;
 /// This limits the heads and bodies of the waiting requests. One more read of up to 128 KiB may come on top.
 const WAITING_BYTES_MAX: usize = 64 * 1024;
@@ -35,18 +38,19 @@ pub(crate) struct Pipeline(Rc<State>);
 
 #[derive(Default)]
 struct State {
-    /// Referenced by actix-http and by each request that waits.
+    /// The data of the connection. actix-http holds one reference to it, and each waiting request holds another.
     connection_data: OnceCell<Weak<Extensions>>,
-    /// Requests that wait or are not decoded yet. May count too many.
+    /// The number of requests that wait or are not decoded yet. It may be too high.
     heads: Cell<usize>,
-    /// What actix-http got since no request waited.
+    /// The bytes that actix-http has got since the last time that no request waited.
     bytes: Cell<usize>,
+    /// Whether bytes were held back, so that the server must be woken when it can have them.
     holds_back: Cell<bool>,
-    /// Whether the last request is answered and no other one has begun.
+    /// Whether the last request has its response and no other request has begun.
     is_idle: Cell<bool>,
-    /// Whether a handler has begun whose answer is not completely written yet.
-    owes_answer: Cell<bool>,
-    /// Whether actix-http got a part of a request since the last answer.
+    /// Whether a handler has begun whose response is not completely written yet.
+    owes_response: Cell<bool>,
+    /// Whether actix-http has got the beginning of a request since the last response.
     has_part: Cell<bool>,
     /// Whether the head of the first request has not arrived in time.
     is_overdue: Cell<bool>,
@@ -59,7 +63,7 @@ struct State {
     confirmed: Cell<Option<(u64, Revision)>>,
 }
 
-/// Lets pipelined linearizable reads share one confirmation by the leader. In the extensions of their requests.
+/// Lets pipelined linearizable reads share one confirmation by the leader. It is stored in the extensions of their requests.
 ///
 /// Invariant: a read uses only a confirmation that began after it had arrived, and after all writes before it on its connection.
 pub(crate) struct SharedConfirmation {
@@ -68,18 +72,19 @@ pub(crate) struct SharedConfirmation {
 }
 
 impl SharedConfirmation {
-    /// A local store at this revision is fresh enough for the read. After a restart, the store can be below it.
+    /// Returns the revision that an earlier read has confirmed, if this read may use it. A local store at that revision is fresh enough.
+    /// After a restart, the store can be below it.
     pub(crate) fn revision(&self) -> Option<Revision> {
         self.state.confirmed.get().and_then(|(epoch, revision)| (epoch == self.epoch).then_some(revision))
     }
 
-    /// Called after this request has made a linearizable read.
+    /// Records the revision that this request has seen in a linearizable read, for the reads that arrived with it.
     pub(crate) fn record(self, revision: Revision) {
         self.state.confirmed.set(Some((self.epoch, revision)));
     }
 }
 
-/// A request that is being served. Dropped with the body of its answer.
+/// A request that is being served. It is dropped with the body of its response.
 pub(crate) struct Served {
     state: Rc<State>,
     is_chunked: bool,
@@ -93,12 +98,12 @@ impl Drop for Served {
     }
 }
 
-pub(crate) struct AnswerBody {
+pub(crate) struct ResponseBody {
     pub(crate) body: BoxBody,
     pub(crate) _served: Option<Served>,
 }
 
-impl MessageBody for AnswerBody {
+impl MessageBody for ResponseBody {
     type Error = <BoxBody as MessageBody>::Error;
 
     fn size(&self) -> BodySize {
@@ -111,22 +116,23 @@ impl MessageBody for AnswerBody {
 }
 
 impl Pipeline {
-    /// Called with each request that no longer waits.
+    /// Notes that a request no longer waits, and is about to be served.
     pub(crate) fn begin(request: &mut Request) -> Option<Served> {
         let data = request.take_conn_data()?;
         let pipeline @ Pipeline(state) = data.get()?;
         state.connection_data.get_or_init(|| Rc::downgrade(&data));
         state.is_idle.set(false);
-        state.owes_answer.set(true);
-        if !request.method().is_safe() {
+        state.owes_response.set(true);
+        let may_write = !request.method().is_safe();
+        if may_write {
             pipeline.next_epoch();
-            // Other requests save the allocation.
+            // Only the handler of locks needs the pipeline, so other requests save the allocation.
             if Route::Lock.match_path(request.path()).is_some() {
                 request.extensions_mut().insert(pipeline.clone());
             }
         }
         let shared = SharedConfirmation { state: Rc::clone(state), epoch: state.epoch.get() };
-        // A lone request saves the allocation.
+        // A lone request has no confirmation to share, so it saves the allocation.
         if state.heads.get() > 1 || shared.revision().is_some() {
             request.extensions_mut().insert(shared);
         }
@@ -157,39 +163,41 @@ impl Pipeline {
         self.0.epoch.update(|epoch| epoch + 1);
     }
 
-    /// Whether every decoded request has been answered.
+    /// Returns whether every decoded request has its response.
     pub(crate) fn is_idle(&self) -> bool {
         self.0.is_idle.get() && self.waiting() == 0
     }
 
-    /// While no answer is owed, what actix-http writes is a response of its own.
-    pub(crate) fn owes_answer(&self) -> bool {
-        self.0.owes_answer.get()
+    /// Returns whether a handler's response is still to be written. If not, whatever actix-http writes is a response of its own.
+    pub(crate) fn owes_response(&self) -> bool {
+        self.0.owes_response.get()
     }
 
-    /// Whether the connection must answer with 408, and end.
+    /// Returns whether the connection must respond with 408, and end.
     pub(crate) fn is_overdue(&self) -> bool {
         self.0.is_overdue.get()
     }
 
-    /// Called when actix-http has written its whole buffer.
+    /// Notes that actix-http has written its whole buffer.
     pub(crate) fn note_flush(&self) {
         if self.0.is_idle.get() {
-            self.0.owes_answer.set(false);
+            self.0.owes_response.set(false);
         }
     }
 
+    /// Returns the number of decoded requests that wait for an earlier one.
     pub(crate) fn waiting(&self) -> usize {
         let references = self.0.connection_data.get().map_or(0, Weak::strong_count);
         references.saturating_sub(1)
     }
 
-    /// The request that is being served has all of its body once a later one waits.
+    /// Returns whether the waiting requests have reached their size limit. That cannot starve the request that is being served: it has all
+    /// of its body once a later one waits.
     fn has_enough_bytes(&self) -> bool {
         self.0.bytes.get() >= WAITING_BYTES_MAX && self.waiting() > 0
     }
 
-    /// How many of the next `bytes` actix-http can have now. The others must be held back.
+    /// Returns how many of the next `bytes` actix-http can have now. The caller must hold the others back.
     pub(crate) fn admit(&self, bytes: &[u8]) -> usize {
         if self.has_enough_bytes() {
             self.0.holds_back.set(true);
@@ -197,8 +205,9 @@ impl Pipeline {
         }
         let mut admitted = bytes.len();
         for end in memchr_iter(b'\n', bytes) {
-            // A head ends with an empty line, which may have begun in earlier bytes. Bodies can have some, too.
-            if matches!(bytes[..end], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r']) {
+            // A head ends with an empty line, which may have begun in earlier bytes. Empty lines in a body are counted, too.
+            let is_empty_line = matches!(bytes[..end], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r']);
+            if is_empty_line {
                 if self.0.heads.get() >= WAITING_MAX {
                     self.0.holds_back.set(true);
                     admitted = end;
@@ -222,24 +231,29 @@ impl Pipeline {
         head_timeout: Duration,
     ) -> impl Future<Output = F::Output> {
         let mut server = Box::pin(server);
-        let (mut first_head_timer, mut later_head_timer) = (None, None);
+        let mut first_head_timer = None;
+        let mut later_head_timer = None;
         poll_fn(move |cx| {
             let result = server.as_mut().poll(cx);
             self.count_again();
-            if self.0.heads.get() < WAITING_MAX && !self.has_enough_bytes() && self.0.holds_back.take() {
+            let has_room = self.0.heads.get() < WAITING_MAX && !self.has_enough_bytes();
+            if has_room && self.0.holds_back.get() {
+                self.0.holds_back.set(false);
                 cx.waker().wake_by_ref();
             }
             let awaits_first_request = self.0.connection_data.get().is_none();
             if result.is_pending() && awaits_first_request {
                 let timer = first_head_timer.get_or_insert_with(|| Box::pin(sleep(head_timeout)));
-                if timer.as_mut().poll(cx).is_ready() && !self.0.is_overdue.replace(true) {
-                    // The connection answers when actix-http next reads from it.
+                if timer.as_mut().poll(cx).is_ready() && !self.is_overdue() {
+                    self.0.is_overdue.set(true);
+                    // The connection sends the 408 when actix-http next reads from it.
                     cx.waker().wake_by_ref();
                 }
                 return result;
             }
             first_head_timer = None;
-            if result.is_ready() || !self.0.is_idle.get() || self.owes_answer() || !self.0.has_part.get() {
+            let awaits_rest_of_head = self.0.is_idle.get() && !self.owes_response() && self.0.has_part.get();
+            if result.is_ready() || !awaits_rest_of_head {
                 later_head_timer = None;
                 return result;
             }
@@ -248,13 +262,14 @@ impl Pipeline {
         })
     }
 
+    /// Replaces the estimate of the waiting requests by their true number, if actix-http has decoded all that it got.
     fn count_again(&self) {
         let waiting = self.waiting();
         if waiting == 0 {
             self.0.bytes.set(0);
         }
-        // actix-http also stops decoding while finished answers wait for the client. Otherwise it has decoded all that it got.
-        let is_blocked = self.0.is_idle.get() && self.owes_answer();
+        // actix-http stops decoding behind a large unread body, and while finished responses wait for the client.
+        let is_blocked = self.0.is_idle.get() && self.owes_response();
         if self.0.bytes.get() < UNREAD_BYTES_MAX && !is_blocked {
             self.0.heads.set(waiting);
         }

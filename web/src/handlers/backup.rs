@@ -1,4 +1,4 @@
-//! `GET /v1/snapshot`: a backup of one revision, in a format that the client can read.
+//! `GET /v1/snapshot` streams a backup of one revision, in a format that the client can read.
 
 use actix_web::http::header::{
     HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONTENT_DISPOSITION, USER_AGENT,
@@ -11,12 +11,12 @@ use crate::problem::{Code, Problem};
 use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Worker};
 
-/// Each piece costs a system call here, and wakes the client.
+/// The size of the pieces that are sent. They are large, because each costs a system call here and wakes the client.
 const PIECE_BYTES: usize = 256 << 10;
 
 pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let params = call.params()?;
-    // A backup must be possible while clients hold all other places.
+    // A backup must be possible while clients hold all ordinary permits.
     let _permit = match params.min_revision {
         None => worker.shared.edge.admission.admit_administration()?,
         Some(_) => worker.admit_read(&params)?,
@@ -60,7 +60,7 @@ fn asked_format(headers: &HeaderMap) -> Result<Option<BackupFormat>, Problem> {
         .ok_or_else(|| Problem::new(Code::InvalidParameter, detail))
 }
 
-/// For the clients of releases that did not ask. This never returns a format after 2.
+/// Infers the format for a client that asks for none, as those of older releases do. This never returns a format after 2.
 fn implied_format(headers: &HeaderMap, has_leases: bool) -> BackupFormat {
     match headers.get(USER_AGENT).map_or(&[][..], HeaderValue::as_bytes) {
         // Tokens came with format 2.

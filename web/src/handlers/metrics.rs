@@ -1,4 +1,4 @@
-//! `GET /metrics`: the metrics of this node, for Prometheus.
+//! `GET /metrics` returns the metrics of this node, for Prometheus.
 //!
 //! Invariant: an unknown value is left out, never shown as zero.
 
@@ -94,7 +94,7 @@ fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
     }
 }
 
-/// The label is not `zone`, which Prometheus often gives to its targets.
+/// Writes the metrics of zones. The label is not called `zone`, because Prometheus often gives that label to its targets.
 fn write_zones(page: &mut Page, cluster: &ClusterStatus) {
     let help = "Whether a quorum of reachable voters is outside a zone.";
     let mut family = page.family("vaultdb_zone_loss_survived", "gauge", help);
@@ -117,7 +117,9 @@ fn write_follow(page: &mut Page, follow: &FollowStatus) {
         ("vaultdb_follow_copied_keys", "Keys that the running copy has read.", follow.copied_keys),
         ("vaultdb_follow_source_keys", "Keys that the running copy has to read.", follow.source_keys),
     ] {
-        count.into_iter().for_each(|count| page.gauge(name, help, count));
+        if let Some(count) = count {
+            page.gauge(name, help, count);
+        }
     }
     if let Some(lag) = follow.lag {
         let help = "Time since this node last had all revisions of the source.";
@@ -267,9 +269,13 @@ fn write_process(page: &mut Page, budget: MemoryBudget) {
 fn write_ports(page: &mut Page, node: &WorkerHandle) {
     let ports = connection_usage(node);
     let mut family = page.family("vaultdb_connections_open", "gauge", "Open connections of clients.");
-    ports.iter().for_each(|usage| family.value(&[("port", usage.port)], usage.open));
+    for usage in &ports {
+        family.value(&[("port", usage.port)], usage.open);
+    }
     let mut family = page.family("vaultdb_connections_max", "gauge", "Limit of open connections.");
-    ports.iter().for_each(|usage| family.value(&[("port", usage.port)], usage.max));
+    for usage in &ports {
+        family.value(&[("port", usage.port)], usage.max);
+    }
     let help = "Connections above the limit of the port or of their address.";
     let mut family = page.family("vaultdb_connections_over_limit_total", "counter", help);
     for usage in &ports {

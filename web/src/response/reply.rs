@@ -1,4 +1,4 @@
-//! Turns the result of a handler into a response with the headers that every answer has.
+//! Turns the result of a handler into a response, and adds the headers that every response has.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -32,9 +32,9 @@ const VAULT_CONSISTENCY: HeaderName = HeaderName::from_static("vault-consistency
 const VAULT_CREATED: HeaderName = HeaderName::from_static("vault-created");
 const VAULT_VERSION: HeaderName = HeaderName::from_static("vault-version");
 const VAULT_LEASE: HeaderName = HeaderName::from_static("vault-lease");
-/// As much as actix-http buffers before it waits for the client.
+/// The size of the pieces of a stream. actix-http buffers this much before it waits for the client.
 pub(crate) const STREAM_PIECE_BYTES: usize = 32 * 1024;
-/// Digits of the largest revision.
+/// The number of digits in the largest revision.
 const REVISION_DIGITS_MAX: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Media {
         }
     }
 
-    /// Whether the header `Accept` has this type by its name. A wildcard does not count.
+    /// Returns whether the header `Accept` names this type. A wildcard does not count.
     pub(crate) fn is_accepted(self, headers: &HeaderMap) -> bool {
         let own = without_parameters(self.as_str());
         let values = headers.get_all(ACCEPT).filter_map(|value| value.to_str().ok());
@@ -82,11 +82,11 @@ fn without_parameters(media: &str) -> &str {
 
 pub(crate) enum Content {
     Bytes(Bytes),
-    /// Of more than one piece.
+    /// A body of more than one piece, which counts as unsent until the client has read it.
     Large(UnsentBody),
-    /// Of unknown length. An error aborts the connection.
+    /// A body of unknown length. An error in the stream aborts the connection.
     Stream(LocalBoxStream<'static, io::Result<Bytes>>),
-    /// No body and no `Content-Length`: `HEAD` and 304 would otherwise report a length of 0.
+    /// The response has no body and no `Content-Length`. Otherwise `HEAD` and 304 would report a length of 0.
     Omitted,
 }
 
@@ -121,19 +121,19 @@ fn pieces(mut block: Bytes, piece_bytes: usize) -> impl Stream<Item = io::Result
     }))
 }
 
-/// An answer, without the headers that every answer has.
+/// A response, without the headers that every response has.
 pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     pub(crate) media: Media,
     pub(crate) content: Content,
-    /// Revision of the state that the response reflects. Default: the local store's current revision.
+    /// The revision of the state that the response reflects. `None` stands for the current revision of the local store.
     pub(crate) revision: Option<Revision>,
     pub(crate) consistency: Option<Consistency>,
-    /// Revision of the key.
+    /// The revision of the key.
     pub(crate) etag: Option<Revision>,
-    /// Create revision and version of a key that was read.
+    /// The create revision and the version of a key that was read.
     pub(crate) lineage: Option<(Revision, u64)>,
-    /// One header that only this answer has.
+    /// One header that only this response has.
     pub(crate) header: Option<(HeaderName, HeaderValue)>,
     /// Whether the connection ends with this response.
     pub(crate) closes: bool,
@@ -162,7 +162,7 @@ impl Reply {
         Self::json_line(serde_json::to_vec(value).expect("plain data always serializes"))
     }
 
-    /// An object with one field. `json!` would sort the fields within its value.
+    /// Returns an object with one field. `json!` would sort the fields within its value.
     pub(crate) fn json_field(name: &str, value: impl serde::Serialize) -> Self {
         Self::json(&BTreeMap::from([(name, value)]))
     }
@@ -199,10 +199,11 @@ impl Reply {
         self.with_header(VAULT_LEASE, HeaderValue::try_from(id.to_string()).expect("digits are valid"))
     }
 
-    /// Counts a large answer until its client has read it. Data cannot use the reserve for status and metrics.
+    /// Counts a large response as unsent until its client has read it. A response with data cannot use the memory that is reserved for
+    /// status and metrics.
     ///
     /// # Errors
-    /// 429 `overloaded` if clients have too much to read already.
+    /// Fails with 429 `overloaded` if clients have too much to read already.
     pub(crate) fn count_unsent(
         mut self,
         unsent: &Arc<UnsentAnswers>,
@@ -221,7 +222,7 @@ impl Reply {
         Ok(self)
     }
 
-    /// Aborts a stream when `end` resolves, to a reason.
+    /// Aborts a stream when `end` resolves. The output of `end` is the reason.
     pub(crate) fn cut_off_after(mut self, end: impl Future<Output = &'static str> + 'static) -> Self {
         if let Content::Stream(mut rest) = self.content {
             let mut end = Box::pin(end);
@@ -253,10 +254,10 @@ impl Reply {
     }
 }
 
-/// Adds the headers that every answer has. One per web worker.
+/// Adds the headers that every response has. Each web worker has its own instance.
 pub(crate) struct CommonHeaders {
     node: HeaderValue,
-    /// Encoded for the last leadership: it changes rarely and is needed for every answer.
+    /// The encoded headers for the last known leadership, which changes rarely and is needed for every response.
     leader: RefCell<Option<LeaderHeaders>>,
 }
 
@@ -273,15 +274,17 @@ impl CommonHeaders {
         Self { node, leader: RefCell::new(None) }
     }
 
-    /// `leadership` is `None` if the client may learn nothing about the cluster. `revision_now` is only called for an answer
-    /// without a revision.
+    /// Builds the response from the result of a handler.
+    ///
+    /// `leadership` is `None` if the client may learn nothing about the cluster. `revision_now` is called only if the result has no
+    /// revision.
     pub(crate) fn respond(
         &self,
-        answer: Result<Reply, Problem>,
+        result: Result<Reply, Problem>,
         leadership: Option<Arc<Leadership>>,
         revision_now: impl FnOnce() -> Revision,
     ) -> HttpResponse {
-        let reply = answer.unwrap_or_else(|problem| {
+        let reply = result.unwrap_or_else(|problem| {
             let leader = leadership.as_ref().and_then(|leadership| leadership.leader.as_ref());
             Reply::of_problem(problem, leader.map(|leader| leader.name.as_str()))
         });
@@ -300,7 +303,7 @@ impl CommonHeaders {
             headers.insert(VAULT_REVISION, HeaderValue::from(reply.revision.unwrap_or_else(revision_now)));
         }
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(reply.media.as_str()));
-        // A cached answer would break every consistency guarantee.
+        // A cached response would break every consistency guarantee.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if let Some(consistency) = reply.consistency {
             headers.insert(VAULT_CONSISTENCY, HeaderValue::from_static(consistency.as_str()));

@@ -11,7 +11,7 @@ use vaultdb_actors::{
 use vaultdb_kv::settings::{Origin, SettingValue};
 use vaultdb_kv::{DiskPlan, MemberRole, NodeId, Revision};
 
-/// `GET /status`. Before a node has joined a cluster, its state is `starting` and its id `null`.
+/// The body of `GET /status`. Before a node has joined a cluster, its state is `starting` and its id `null`.
 #[derive(Serialize, Deserialize)]
 pub struct StatusView {
     pub node: NodeView,
@@ -29,7 +29,7 @@ pub struct StatusView {
     #[serde(default)]
     pub follow: FollowStatus,
     pub backup: Option<BackupView>,
-    /// Without the defaults.
+    /// The settings that do not have their default.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<SettingView>,
     pub health: HealthReport,
@@ -105,7 +105,7 @@ impl ClusterView {
         }
     }
 
-    /// A node without a quorum still names the last leader that it knew.
+    /// Returns the leader. A node without a quorum still names the last leader that it knew.
     pub fn leader(&self) -> Option<&MemberView> {
         self.members.iter().find(|member| self.leader.as_ref() == Some(&member.name))
     }
@@ -119,14 +119,14 @@ pub struct MemberView {
     pub raddr: String,
     pub role: MemberRole,
     pub reachable: bool,
-    /// `null` on followers: only the leader knows it.
+    /// This is `null` on followers, because only the leader knows it.
     lag_entries: Option<u64>,
     last_contact_ms: Option<u64>,
-    /// Left out unless the member is a learner that is not promoted automatically.
+    /// This is left out unless the member is a learner that is not promoted automatically.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     stays_learner: bool,
     pub zone: Option<String>,
-    /// This and the next are `null` if the member has not reported them.
+    /// This field and the next are `null` if the member has not reported them.
     pub leader_priority: Option<u64>,
     pub tiebreaker: Option<bool>,
 }
@@ -150,7 +150,7 @@ impl MemberView {
     }
 }
 
-/// Log indexes: `last_log >= committed >= applied >= snapshot >= purged`.
+/// The indexes of the log, where `last_log >= committed >= applied >= snapshot >= purged`.
 #[derive(Default, Serialize)]
 struct RaftView {
     last_log: u64,
@@ -165,7 +165,8 @@ struct RaftView {
 impl RaftView {
     fn of(cluster: &ClusterStatus) -> Self {
         let ClusterStatus { last_log, committed, applied, snapshot, purged, .. } = *cluster;
-        let (snapshot_transfers, agreement) = (cluster.transfers.clone(), cluster.agreement.clone());
+        let snapshot_transfers = cluster.transfers.clone();
+        let agreement = cluster.agreement.clone();
         RaftView { last_log, committed, applied, snapshot, purged, snapshot_transfers, agreement }
     }
 }
@@ -225,7 +226,7 @@ impl BackupView {
     }
 }
 
-/// `GET /v1/config`.
+/// The body of `GET /v1/config`.
 #[derive(Serialize, Deserialize)]
 pub struct SettingsView {
     pub settings: Vec<SettingView>,
@@ -263,7 +264,7 @@ impl SettingView {
         }
     }
 
-    /// A line for each node whose flag the cluster does not follow.
+    /// Returns a line for each node whose flag the cluster does not follow.
     pub fn differences(&self) -> impl Iterator<Item = String> + '_ {
         let Self { name, value: used, .. } = self;
         self.differing_flags.iter().map(move |FlagView { node, value }| {

@@ -15,7 +15,7 @@ const MALFORMED: &str = "the request is not valid HTTP. In the URL, percent-enco
     or give nginx proxy_http_version 1.1. HTTP/1.1 needs one Host header, with only a host and a port. \
     Send Content-Type at most once. This port has no HTTP/2 or gRPC";
 
-/// Returns the response that replaces one which actix-http has made itself; `None` if that is no refusal.
+/// Returns the response that replaces one which actix-http has made itself. Returns `None` unless that one is a 400 or a 431.
 pub(crate) fn explain(response: &[u8]) -> Option<Bytes> {
     let status = response.strip_prefix(b"HTTP/1.")?.split(|byte| *byte == b' ').nth(1)?;
     let problem = match status {
