@@ -35,7 +35,7 @@ pub(crate) struct SortedChanges(Sorted);
 
 struct SortKey {
     revision: Revision,
-    /// The value that the change lacks, and its size.
+    /// The id and the size of the value, if the change lacks it.
     blob: Option<(BlobId, u32)>,
 }
 

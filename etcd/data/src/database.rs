@@ -28,11 +28,11 @@ const SECTOR_BYTES: u64 = 512;
 const SHA256_BYTES: u64 = 32;
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// No etcd can use the file while this exists.
+/// An open database of etcd. No etcd can use the file while this exists.
 #[derive(Debug)]
 pub struct Database {
     pub revision: Revision,
-    /// Of the last entry of etcd's log that it contains.
+    /// The index of the last entry of etcd's log that the database contains.
     pub consistent_index: u64,
     pub is_auth_enabled: bool,
     /// A snapshot ends with its SHA-256. The database in a data directory does not.
@@ -45,10 +45,10 @@ pub struct Database {
 }
 
 impl Database {
-    /// Verifies the SHA-256, if there is one.
+    /// Opens the database, and verifies its SHA-256 if it has one.
     ///
     /// # Errors
-    /// Also if an etcd has the file open.
+    /// Fails if the file is unreadable, damaged or of an unknown version, and if an etcd has it open.
     pub fn open(file: File) -> Result<Self> {
         // Any other error means that the file system has no locks, and then no etcd runs on it.
         if flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
@@ -88,14 +88,16 @@ impl Database {
         })
     }
 
-    /// Each lease takes a revision, although in etcd one without keys takes none. Too many are safe: only too few could give a
-    /// revision that a client has seen another meaning.
+    /// Leaves these leases and their keys out, as if they had been revoked.
+    ///
+    /// Each lease takes a revision, although in etcd one without keys takes none. Too many revisions are safe. With too few, a revision
+    /// that a client has seen could get another meaning.
     pub(crate) fn revoke(&mut self, leases: BTreeSet<i64>) {
         self.revision += leases.len() as u64;
         self.revoked = leases;
     }
 
-    /// Of the keys with their history, the leases, the users and the roles.
+    /// Returns a hash of the keys with their history, the leases, the users and the roles.
     pub(crate) fn hash(&self) -> Result<String> {
         let mut hash = Sha256::default();
         for bucket in [KEYS, LEASES, AUTH, USERS, ROLES] {
@@ -120,10 +122,10 @@ impl Database {
         })
     }
 
-    /// The users and roles, and whether authentication is enabled.
+    /// Returns the users and roles, and whether authentication is enabled.
     ///
     /// # Errors
-    /// Also if one exceeds the limits of VaultDB.
+    /// Fails if they cannot be read, or if one exceeds the limits of VaultDB.
     pub fn credentials(&self) -> Result<Tokens> {
         let all = read_users(&self.file)?;
         let users = Users::clone(all.users()).with_auth_enabled(self.is_auth_enabled);
@@ -131,10 +133,10 @@ impl Database {
         Ok(all.with_users(users.with_etcd_revision(revision)))
     }
 
-    /// The leases and the current keys, as a backup has them. They are sorted first, in a temporary file of about the same size.
+    /// Returns the leases and the current keys, as a backup has them. They are sorted first, in a temporary file of about the same size.
     ///
     /// # Errors
-    /// Also if a key exceeds the limits of VaultDB. No piece may be used after an error.
+    /// Fails if they cannot be read or sorted, or if a key exceeds the limits of VaultDB. No piece may be used after an error.
     pub fn pieces(&self, scratch_dir: &Path) -> Result<impl Iterator<Item = Result<Piece>>> {
         self.pieces_within(&KeyBounds::prefix(b""), scratch_dir)
     }
@@ -149,14 +151,14 @@ impl Database {
     }
 }
 
-/// A missing number is 0. etcd's counters never reach the highest bit.
+/// Reads a counter, which is 0 if it is missing. etcd's counters never reach the highest bit.
 fn read_number(file: &BoltFile, bucket: &str, name: &str) -> Result<u64> {
     let bytes = file.get(bucket, name)?.map_or(Ok([0; 8]), |bytes| bytes[..].try_into());
     let number = bytes.ok().and_then(|bytes| i64::from_be_bytes(bytes).try_into().ok());
     number.ok_or_else(|| damaged(format!("its {name} is malformed")))
 }
 
-/// The size without the SHA-256.
+/// Verifies the SHA-256 if the file has one. Returns the size of the file without it.
 fn verified_bytes(file: &Arc<File>) -> Result<u64> {
     let all = file.metadata()?.len();
     let bytes = all - all % SECTOR_BYTES;

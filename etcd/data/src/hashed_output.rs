@@ -7,7 +7,7 @@ use std::thread;
 use vaultdb_kv::Sha256;
 
 const BLOCK_BYTES: usize = 256 << 10;
-/// The blocks that may wait for the hash.
+/// The limit for blocks that wait to be hashed.
 const BLOCKS_MAX: usize = 4;
 
 /// Writes what `produce` writes, and then its hash. Hashing takes as long as producing, so it runs on a thread of its own.
@@ -31,6 +31,7 @@ pub(crate) fn write_hashed(
             thread::Builder::new().name("snapshot-hash".into()).spawn_scoped(scope, hash_and_write)?;
         let mut blocks = Blocks { sender, current: Vec::with_capacity(BLOCK_BYTES) };
         let produced = produce(&mut blocks).and_then(|()| blocks.flush());
+        // Closing the channel ends the loop of the hashing thread.
         drop(blocks);
         // An error of `out` comes first, because it also makes `produce` fail.
         let hash = hashing.join().expect("hashing does not panic")?;

@@ -19,7 +19,7 @@ use crate::sort::{Entry, Sorted, Sorter};
 
 /// A piece ends with the record that makes it this large.
 const PIECE_BYTES: usize = 256 << 10;
-/// Of a record in memory, besides its key and value.
+/// The size of a record in memory, besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 const PIECE_LEASES_MAX: usize = 1_000;
 
@@ -43,7 +43,7 @@ pub(crate) fn pieces(
     }))
 }
 
-/// In the order of their ids.
+/// Returns the leases in the order of their ids.
 fn read_leases(file: &BoltFile) -> Result<Vec<StoredLease>> {
     let mut leases = Vec::new();
     file.scan(LEASES, |key, value| {
@@ -68,7 +68,7 @@ fn lease(stored: &StoredLease) -> Option<Lease> {
     Some(Lease { saved_remaining, ..Lease::new(terms, 0, 0) })
 }
 
-/// By key, and then by revision. A delete has no value.
+/// Sorts the changes by key, and then by revision. A delete has no value.
 fn sort_changes(file: &BoltFile, bounds: &KeyBounds, scratch_dir: &Path) -> Result<Sorted> {
     let mut sorter = Sorter::new(scratch_dir, u64::MAX)?;
     file.scan(KEYS, |position, stored| {
@@ -80,7 +80,8 @@ fn sort_changes(file: &BoltFile, bounds: &KeyBounds, scratch_dir: &Path) -> Resu
         let change: KeyValue = decode("a key", stored.clone())?;
         let is_first = change.version == 1 && change.created == revision;
         let is_later = change.version > 1 && change.created < revision;
-        if change.key.is_empty() || !(is_delete || (change.revision == revision && (is_first || is_later))) {
+        let is_valid_put = change.revision == revision && (is_first || is_later);
+        if change.key.is_empty() || !(is_delete || is_valid_put) {
             return Err(damaged(format!(
                 "the key {} at revision {revision} is invalid",
                 quoted(&change.key)
@@ -89,7 +90,7 @@ fn sort_changes(file: &BoltFile, bounds: &KeyBounds, scratch_dir: &Path) -> Resu
         if !bounds.contains(&change.key) {
             return Ok(());
         }
-        // Such a key is refused unless it was deleted. Meanwhile it must not take more memory than others.
+        // A key that is too long is refused later, unless it was deleted. Until then it must not take more memory than others.
         let shortened =
             change.key.get(..=KEY_BYTES_MAX).map(|start| [start, &Sha256::of(&change.key)].concat());
         Ok(sorter.add(shortened.as_deref().unwrap_or(&change.key), if is_delete { &[] } else { &stored })?)

@@ -13,28 +13,28 @@ pub(crate) const KEYS: &str = "key";
 pub(crate) const LEASES: &str = "lease";
 pub(crate) const USERS: &str = "authUsers";
 pub(crate) const ROLES: &str = "authRoles";
-/// In JSON.
+/// The members, whose values are JSON.
 pub(crate) const MEMBERS: &str = "members";
 /// Each key is an [`Alarm`].
 pub(crate) const ALARMS: &str = "alarm";
-/// A restore fills them, or leaves them empty.
+/// The buckets that describe the cluster. A restore fills them, or leaves them empty.
 pub(crate) const OF_THE_CLUSTER: [&str; 4] = [MEMBERS, "members_removed", "cluster", ALARMS];
 
 pub(crate) const META: &str = "meta";
-/// Of the last log entry that the file contains.
+/// The index of the last log entry that the file contains.
 pub(crate) const CONSISTENT_INDEX: &str = "consistent_index";
 pub(crate) const TERM: &str = "term";
 pub(crate) const VOTERS: &str = "confState";
-/// Such as `3.6.0`. Earlier releases have none.
+/// A version such as `3.6.0`. Earlier releases of etcd store none.
 pub(crate) const STORAGE_VERSION: &str = "storageVersion";
-/// Each is a [`Position`].
+/// The last finished and the last scheduled compaction. Each is a [`Position`].
 pub(crate) const COMPACTIONS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 pub(crate) const AUTH: &str = "auth";
 pub(crate) const AUTH_ENABLED: &str = "authEnabled";
 pub(crate) const AUTH_REVISION: &str = "authRevision";
 
-/// The place of a change in the history.
+/// The position of a change in the history.
 pub(crate) struct Position {
     pub(crate) revision: Revision,
     /// Counts the changes of the revision.
@@ -47,7 +47,9 @@ impl Position {
         match bytes.split_at_checked(8 + 1 + 8) {
             // The revision is signed, and must not be negative.
             Some((mut numbers, mark @ (b"" | b"t"))) if numbers[0] < 0x80 && numbers[8] == b'_' => {
-                let (revision, _, index) = (numbers.get_u64(), numbers.get_u8(), numbers.get_u64());
+                let revision = numbers.get_u64();
+                let _separator = numbers.get_u8();
+                let index = numbers.get_u64();
                 Ok(Self { revision, index, is_delete: !mark.is_empty() })
             }
             _ => Err(damaged(format!("{} is not a revision", quoted(bytes)))),
@@ -59,12 +61,14 @@ impl Position {
         bytes.extend(self.revision.to_be_bytes());
         bytes.push(b'_');
         bytes.extend(self.index.to_be_bytes());
-        bytes.extend(self.is_delete.then_some(b't'));
+        if self.is_delete {
+            bytes.push(b't');
+        }
         bytes
     }
 }
 
-/// `mvccpb.KeyValue`. That of a delete has only the key.
+/// etcd's message `mvccpb.KeyValue`. For a delete, it has only the key.
 #[derive(Message)]
 pub(crate) struct KeyValue {
     #[prost(bytes = "bytes", tag = "1")]
@@ -88,7 +92,7 @@ pub(crate) struct StoredLease {
     pub(crate) id: i64,
     #[prost(int64, tag = "2")]
     pub(crate) ttl_s: i64,
-    /// 0 unless etcd saves checkpoints of leases.
+    /// This is 0 unless etcd saves checkpoints of leases.
     #[prost(int64, tag = "3")]
     pub(crate) remaining_s: i64,
 }

@@ -17,14 +17,14 @@ use crate::schema::{
     Position, StoredLease, COMPACTIONS, CONSISTENT_INDEX, LEASES, META, OF_THE_CLUSTER, TERM, VOTERS,
 };
 
-/// What a key takes more in the snapshot than in the temporary file.
+/// How much larger a key is in the snapshot than in the temporary file.
 const ELEMENT_EXTRA_BYTES: u64 = 17;
 
 pub struct SnapshotWriter {
     header: Option<BackupHeader>,
     auth: Auth,
     tokens: usize,
-    /// By the bits of the id, which is etcd's order.
+    /// The leases, sorted by their ids as unsigned numbers, which is etcd's order.
     leases: BTreeMap<u64, Ttl>,
     changes: Changes,
     keys: u64,
@@ -37,15 +37,16 @@ pub struct Written {
     pub header: BackupHeader,
     pub keys: u64,
     pub auth: Auth,
-    /// etcd has nothing like them.
+    /// The number of tokens that were left out, because etcd has nothing like them.
     pub omitted_tokens: usize,
 }
 
 impl SnapshotWriter {
-    /// The keys wait in a temporary file, which may grow to `scratch_bytes_max`. Credentials in the backup replace `auth`.
+    /// Creates a writer. The keys wait in a temporary file, which may grow to `scratch_bytes_max`. Credentials in the backup replace
+    /// `auth`.
     ///
     /// # Errors
-    /// If that file cannot be created.
+    /// Fails if that file cannot be created.
     pub fn new(scratch_dir: &Path, scratch_bytes_max: u64, auth: Auth) -> Result<Self> {
         let changes = Changes::new(scratch_dir, scratch_bytes_max)?;
         Ok(Self {
@@ -62,21 +63,23 @@ impl SnapshotWriter {
     /// Takes the next piece of the backup.
     ///
     /// # Errors
-    /// Also if its credentials are sealed.
+    /// Fails if the temporary file fails, or if the credentials are sealed or unreadable.
     pub fn add(&mut self, piece: Piece) -> Result<()> {
         match piece {
             Piece::Header(header) => self.header = Some(header),
             Piece::Credentials(saved) => {
                 let sealed = "etcd's format cannot seal the hashes of passwords: use an admin's token, or --without-credentials";
                 let all = saved.open(None).map_err(unreadable)?.ok_or_else(|| refused(sealed))?;
-                (self.auth, self.tokens) =
-                    (Auth::new(all.users().clone(), saved.were_required()), all.counts()[0]);
+                self.auth = Auth::new(all.users().clone(), saved.were_required());
+                self.tokens = all.counts()[0];
             }
             Piece::Leases(leases) => {
                 self.leases.extend(leases.iter().map(|lease| (bits(lease.terms.id), lease.terms.ttl)));
             }
             Piece::Block(records) => {
-                records.into_iter().try_for_each(|record| self.add_record(record, None))?
+                for record in records {
+                    self.add_record(record, None)?;
+                }
             }
             Piece::End(_) => {}
         }
@@ -86,7 +89,7 @@ impl SnapshotWriter {
     /// Takes the next page of a listing of a node, which may have left out large values.
     ///
     /// # Errors
-    /// If the temporary file fails.
+    /// Fails if the page cannot be decoded, or if the temporary file fails.
     pub fn add_page(&mut self, page: Page) -> Result<()> {
         let mut blobs = page.blobs.into_iter().peekable();
         for (item, record) in decode_records(page.body.into()).map_err(unreadable)?.into_iter().enumerate() {
@@ -114,7 +117,7 @@ impl SnapshotWriter {
     /// Writes the snapshot and then its SHA-256. The caller must have added all pieces of the backup, and no page.
     ///
     /// # Errors
-    /// If the temporary file or `out` fails.
+    /// Fails if the temporary file or `out` fails.
     pub fn finish(self, out: impl Write + Send) -> Result<Written> {
         let read_no_blobs = |ids: &[BlobId]| {
             assert!(ids.is_empty(), "the pieces of a backup have all their values");
@@ -126,7 +129,7 @@ impl SnapshotWriter {
     /// Like [`SnapshotWriter::finish`], after pages were added.
     ///
     /// # Errors
-    /// Also those of `read_blobs`.
+    /// Fails if the temporary file, `out` or `read_blobs` fails.
     pub fn finish_with(self, out: impl Write + Send, read_blobs: ReadBlobs<'_>) -> Result<Written> {
         let Self { header, auth, tokens, leases, mut changes, keys, newest_change } = self;
         let header = header.expect("a backup begins with its header");

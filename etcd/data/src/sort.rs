@@ -17,12 +17,12 @@ use bytes::{Buf, BufMut};
 
 use crate::section::{read_bytes, Section};
 
-/// With the next two limits, 2 GB take 8 to 10 MiB in each of the two phases.
+/// The size of a run. With this and the next two limits, sorting 2 GB takes 8 to 10 MiB in each of the two phases.
 const RUN_BYTES_MAX: usize = 8 << 20;
 const KEY_BUFFER_BYTES: usize = 8 << 10;
 const VALUE_BUFFER_BYTES: usize = 32 << 10;
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
-/// The lengths of key and value.
+/// The size of an entry's head, which has the lengths of its key and its value.
 const HEAD_BYTES: usize = 4 + 4;
 const PREFIX_BYTES: usize = 8;
 
@@ -48,7 +48,7 @@ struct Start {
 }
 
 pub struct Sorted {
-    /// It has no name, so it disappears with the process.
+    /// The temporary file. It has no name, so it disappears with the process.
     file: Arc<File>,
     runs: Vec<Run>,
 }
@@ -63,7 +63,8 @@ impl Sorter {
     pub fn new(dir: &Path, file_bytes_max: u64) -> io::Result<Self> {
         let file = tempfile::tempfile_in(dir).map_err(|error| failed_in(dir, &error))?;
         let sorted = Sorted { file: file.into(), runs: Vec::new() };
-        let (run, starts) = (Vec::with_capacity(RUN_BYTES_MAX), Vec::new());
+        let run = Vec::with_capacity(RUN_BYTES_MAX);
+        let starts = Vec::new();
         Ok(Self { dir: dir.into(), file_bytes_max, run_bytes_max: RUN_BYTES_MAX, run, starts, sorted })
     }
 
@@ -130,7 +131,7 @@ impl Sorter {
 }
 
 impl Sorted {
-    /// Entries with equal keys keep the order in which they were added.
+    /// Returns the entries in the order of their keys. Entries with equal keys keep the order in which they were added.
     pub fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
         let open = |run: &Run| Section::open(&self.file, run.values.clone(), VALUE_BUFFER_BYTES);
         let mut values = Vec::from_iter(self.runs.iter().map(open));

@@ -15,6 +15,8 @@ const PAGE_BYTES: usize = 4096;
 /// A node grows by further pages until at most this part of it is unused, because etcd's quota counts the size of the file.
 const UNUSED_DIVISOR: usize = 8;
 
+/// Writes a file with the buckets that `fill` adds.
+///
 /// `fill` runs twice and must do the same each time: the file begins with the size and the root, which the first run finds.
 pub(crate) fn write_file(
     out: &mut dyn Write,
@@ -44,10 +46,10 @@ pub(crate) fn write_file(
 }
 
 pub(crate) struct Builder<'o> {
-    /// The first run has none, and only counts the pages.
+    /// The output. The first run has none, and only counts the pages.
     out: Option<&'o mut dyn Write>,
     pages: u64,
-    /// With their root pages.
+    /// The root page of each bucket.
     buckets: BTreeMap<&'static str, u64>,
 }
 
@@ -56,7 +58,7 @@ pub(crate) type Element = (Vec<u8>, Value);
 
 pub(crate) enum Value {
     Bytes(Vec<u8>),
-    /// This is enough while the builder [is measuring](Builder::is_measuring).
+    /// Only the length of the value, which is enough while the builder [is measuring](Builder::is_measuring).
     Length(usize),
 }
 
@@ -76,23 +78,23 @@ impl Value {
     }
 }
 
-/// In a branch, the values are the pages of the children.
+/// A node of a tree. In a branch, the values are the pages of the children.
 #[derive(Default)]
 struct Node {
     entries: Vec<Element>,
-    /// Without the header.
+    /// The size of the entries, without the header of the page.
     bytes: usize,
 }
 
 /// The open node of each level, from the leaves up.
 struct Tree {
     levels: Vec<Node>,
-    /// Of the elements of leaves.
+    /// The flags of the elements in leaves.
     flags: u32,
 }
 
 impl Builder<'_> {
-    /// The keys must ascend.
+    /// Writes a bucket. The keys must ascend.
     pub(crate) fn bucket(
         &mut self,
         name: &'static str,
@@ -102,7 +104,7 @@ impl Builder<'_> {
         self.bucket_of_elements(name, elements)
     }
 
-    /// Whether this is the first run, which needs only the lengths of the values.
+    /// Returns whether this is the first run, which needs only the lengths of the values.
     pub(crate) fn is_measuring(&self) -> bool {
         self.out.is_none()
     }
@@ -118,14 +120,17 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Returns the root page.
+    /// Writes a tree, and returns its root page.
     fn tree(
         &mut self,
         flags: u32,
         entries: impl IntoIterator<Item = io::Result<Element>>,
     ) -> io::Result<u64> {
         let mut tree = Tree { levels: vec![Node::default()], flags };
-        entries.into_iter().try_for_each(|entry| self.add(&mut tree, 0, entry?))?;
+        for entry in entries {
+            self.add(&mut tree, 0, entry?)?;
+        }
+        // Closing a node adds it to its parent, which may add a level. The node that is left at the top is the root.
         let mut level = 0;
         while level + 1 < tree.levels.len() {
             self.close(&mut tree, level)?;
@@ -142,12 +147,14 @@ impl Builder<'_> {
         let used = HEADER_BYTES + node.bytes;
         let unused = used.next_multiple_of(PAGE_BYTES) - used;
         let is_full = entry_bytes(level, &entry) > unused && unused <= used / UNUSED_DIVISOR;
-        // A branch passes its last child on, so that the next one has two even if no more follow.
+        // A full branch passes its last child on to the next branch, so that this has two children even if no more follow.
         let is_branch = level > 0;
         if is_full && (!is_branch || node.entries.len() > 2) {
-            let passed_on = node.entries.pop_if(|_| is_branch);
+            let passed_on = if is_branch { node.entries.pop() } else { None };
             self.close(tree, level)?;
-            passed_on.into_iter().for_each(|child| tree.levels[level].push(level, child));
+            if let Some(child) = passed_on {
+                tree.levels[level].push(level, child);
+            }
         }
         tree.levels[level].push(level, entry);
         Ok(())
@@ -160,10 +167,12 @@ impl Builder<'_> {
         self.add(tree, level + 1, (entries.swap_remove(0).0, Value::Bytes(id.to_le_bytes().into())))
     }
 
-    /// Returns the page.
+    /// Writes a node, and returns the id of its first page.
     fn write(&mut self, level: usize, flags: u32, entries: &[Element]) -> io::Result<u64> {
         let bytes = HEADER_BYTES + entries.iter().map(|entry| entry_bytes(level, entry)).sum::<usize>();
-        let (id, pages, is_leaf) = (self.pages, bytes.div_ceil(PAGE_BYTES), level == 0);
+        let id = self.pages;
+        let pages = bytes.div_ceil(PAGE_BYTES);
+        let is_leaf = level == 0;
         self.pages += pages as u64;
         let Some(out) = &mut self.out else { return Ok(id) };
         let mut table = Vec::with_capacity(HEADER_BYTES + entries.len() * ELEMENT_BYTES);
@@ -172,14 +181,16 @@ impl Builder<'_> {
         Header { id, kind, elements, overflow: pages as u32 - 1 }.encode(&mut table);
         let mut offset = entries.len() * ELEMENT_BYTES;
         for entry @ (key, value) in entries {
-            table.extend(is_leaf.then(|| flags.to_le_bytes()).iter().flatten());
+            if is_leaf {
+                table.put_u32_le(flags);
+            }
             table.put_u32_le(offset as u32);
             table.put_u32_le(key.len() as u32);
             match is_leaf {
                 true => table.put_u32_le(value.len() as u32),
                 false => table.put_slice(value.bytes()),
             }
-            // The next element is one nearer to the data.
+            // An offset counts from its own element, and the next element is one nearer to the data.
             offset = offset + entry_bytes(level, entry) - 2 * ELEMENT_BYTES;
         }
         out.write_all(&table)?;
