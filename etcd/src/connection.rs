@@ -1,4 +1,4 @@
-//! The connection of a client: TLS, HTTP/1.1 or HTTP/2, and the reasons to close it.
+//! Serves the connection of a client: sets up TLS and HTTP/1.1 or HTTP/2, and decides when to close it.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -36,11 +36,13 @@ use crate::worker::{Client, Worker};
 
 /// h2 closes a connection that has more than one small unread frame for so many bytes of its window.
 const WINDOW_BYTES_PER_FRAME: u32 = 512;
-/// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
+/// hyper takes the next message of a stream while less than this is unsent. This also limits the head in HTTP/1.1.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
+/// Serves one connection until it ends. `spare` is set if the connection is above the limits of the port.
+///
 /// # Errors
-/// If the connection cannot be set up.
+/// Fails if the connection cannot be set up.
 pub(crate) async fn serve(
     worker: &Rc<Worker>,
     stream: std::net::TcpStream,
@@ -55,8 +57,10 @@ pub(crate) async fn serve(
     client.is_for_metrics = rules.is_for_metrics;
     let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
     if let Some(spare) = spare {
-        // Such a connection is not asked for a certificate.
-        if tls.is_some() && shared.edge.certificates.as_ref().is_some_and(CertificateRules::are_required) {
+        // A spare connection is not asked for a certificate, so it is closed if the port requires one.
+        let requires_certificate =
+            shared.edge.certificates.as_ref().is_some_and(CertificateRules::are_required);
+        if tls.is_some() && requires_certificate {
             return Ok(());
         }
         return Box::pin(spare_connection::serve(worker, &client, socket, spare_tls.as_ref(), spare)).await;
@@ -86,7 +90,7 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// `None` if the connection has merely broken.
+/// Describes how the client has violated the protocol. Returns `None` if the connection has merely broken.
 fn protocol_violation(error: &(dyn Error + 'static)) -> Option<String> {
     let error = error.downcast_ref::<hyper::Error>()?;
     match error.source() {
@@ -102,7 +106,7 @@ fn protocols(worker: &Worker, executor: StreamTurns) -> Builder<StreamTurns> {
     // The window of the connection must allow a burst on all streams, and a stream that is full of the smallest requests.
     let frames_max = 2 * streams_max + stream_window_bytes / REQUEST_BYTES_MIN;
     let mut builder = Builder::new(executor);
-    // Without `writev`, hyper copies a whole answer into its own buffer, where nothing counts it.
+    // Without `writev`, hyper copies a whole response into its own buffer, where nothing counts it.
     builder.http1().writev(true).max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()
@@ -127,9 +131,9 @@ async fn serve_http(
     let was_used = Cell::new(false);
     let service = service_fn(|request| {
         was_used.set(true);
-        // Boxed, since hyper moves this future several times.
+        // The future is boxed, because hyper moves it several times.
         Box::pin(router::serve(worker.clone(), client.clone(), request))
-            .map(|answer| Ok::<_, Infallible>(counted(answer)))
+            .map(|response| Ok::<_, Infallible>(counted(response)))
     });
     let fair = ClientConnection::new(shared.edge.callers.clone(), client.address.ip());
     let intake = Intake::new(worker.pool.clone());
@@ -147,8 +151,10 @@ async fn serve_http(
                 () = shared.abort.wait(), if is_closing => return Ok(()),
                 () = shared.stop.wait(), if !is_closing => true,
                 () = sleep(options.stall_timeout) => {
+                    // Each request in progress and each unsent message holds a reference to the outbox.
                     let is_used = was_used.take() || Rc::strong_count(&client.outbox) > 1;
-                    if client.outbox.check_stalled(is_short_of_answer_memory(&worker.node)) || (is_closing && !is_used) {
+                    let has_stalled = client.outbox.check_stalled(is_short_of_answer_memory(&worker.node));
+                    if has_stalled || (is_closing && !is_used) {
                         return Ok(());
                     }
                     if is_used {

@@ -11,7 +11,7 @@ use tonic::Code;
 use vaultdb_edge::{BodyError, Denied, Foreign};
 use vaultdb_kv::{AdminError, BadInput, Overload, ReadError, Refusal, TxnError, WriteError};
 
-/// Errors of the decoder quote the request.
+/// The length limit for the text of an error, because the errors of the decoder quote the request.
 const TEXT_CHARS_MAX: usize = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Error {
         Self { code, text: Cow::Borrowed(text) }
     }
 
-    /// An error that etcd does not have.
+    /// Creates an error that etcd does not have.
     pub(crate) fn new(code: Code, reason: impl Display) -> Self {
         Self { code, text: format!("vaultdb: {reason}").chars().take(TEXT_CHARS_MAX).collect() }
     }
@@ -93,12 +93,13 @@ impl Error {
         Self::new(Code::InvalidArgument, reason)
     }
 
-    /// For a linearizable read of a following cluster. The advice comes first, because a long text is cut.
+    /// Creates the error for a linearizable read that a standby cannot confirm. The advice comes first, because a long text is cut.
     fn unconfirmed(code: Code, reason: &str) -> Self {
         Self::new(code, format!("only serializable reads are possible: {reason}"))
     }
 
-    /// For a request that has waited until the client's own deadline. `TIMED_OUT` stays, because it may be that of a write.
+    /// Adapts the error of a request that has waited until the client's own deadline. `TIMED_OUT` stays, because it may stand for a write
+    /// with an unknown outcome.
     pub(crate) fn at_deadline(self) -> Self {
         let has_waited = matches!(self.code, Code::Unavailable | Code::ResourceExhausted);
         if has_waited && self != Self::TIMED_OUT {
@@ -108,7 +109,7 @@ impl Error {
         }
     }
 
-    /// For a stream that the client should open again. It gives its watches and leases up after "no leader".
+    /// Adapts the error of a stream that the client should open again. After "no leader", it would give up its watches and leases.
     pub(crate) fn resumable(self) -> Self {
         if self == Self::NO_LEADER {
             Self::TIMED_OUT
@@ -117,7 +118,9 @@ impl Error {
         }
     }
 
-    /// The Go client signs in for each stream. It gives its watches up if that fails with any error of etcd, even one that passes.
+    /// Adapts the error of a sign-in, so that a temporary one does not look like an error of etcd.
+    ///
+    /// The Go client signs in for each stream. It gives up its watches if that fails with any error of etcd, even a temporary one.
     pub(crate) fn of_sign_in(self) -> Self {
         match self.code {
             Code::Unavailable | Code::ResourceExhausted => {
@@ -127,7 +130,7 @@ impl Error {
         }
     }
 
-    /// For a later part of an answer. The request was admitted, so a wait that ends it is no overload.
+    /// Converts an error that occurs after a response has begun. The request was admitted, so a wait that ends it is not an overload.
     pub(crate) fn of_later_part(error: ReadError) -> Self {
         match error {
             ReadError::Overloaded => Self::READ_TIMED_OUT,
@@ -149,7 +152,7 @@ impl Error {
         }
     }
 
-    /// The status that has the same meaning on the HTTP port.
+    /// Returns the status that has the same meaning on the HTTP port.
     pub(crate) fn audit_status(&self) -> StatusCode {
         if [Self::NO_TOKEN, Self::AUTH_FAILED].contains(self) {
             StatusCode::UNAUTHORIZED

@@ -1,6 +1,6 @@
-//! Serves a request of either encoding: admits it, reads its message and calls its service.
+//! Serves a request in gRPC or JSON: admits it, reads its message and calls its service.
 //!
-//! Invariant: a request without a token is refused before it takes a place.
+//! Invariant: a request without a token is refused before it takes a permit.
 
 use std::borrow::Cow;
 use std::future::poll_fn;
@@ -37,11 +37,11 @@ use crate::upstream;
 use crate::wire::{Message, Wire};
 use crate::worker::{Client, Worker};
 
-/// Of requests without keys.
+/// The size limit for a request that carries no keys.
 const SMALL_REQUEST_BYTES_MAX: usize = 1024;
-/// What a request may have besides its keys and values.
+/// The size that a request may have besides its keys and values.
 const ENVELOPE_BYTES_MAX: usize = 128 * 1024;
-/// Long transactions may have this much for each comparison or operation instead.
+/// If long transactions are allowed and need more than that, the envelope has this size for each comparison or operation.
 const PART_ENVELOPE_BYTES: usize = 64;
 /// The body of a refused HTTP/1 request is read up to this size and time, so that its connection can go on.
 const REFUSED_BODY_BYTES_MAX: usize = 16 * 1024;
@@ -56,15 +56,13 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
     }
     let checked = room.and_then(|()| refuse_foreign(&worker, wire, &request));
     let flags = &worker.shared.options.flags;
-    if wire == Wire::Json
-        && !client.has_tls
-        && !client.is_for_metrics
-        && !names_one_of(&flags.hosts, &request)
-    {
+    let is_plain_json = wire == Wire::Json && !client.has_tls && !client.is_for_metrics;
+    if is_plain_json && !names_one_of(&flags.hosts, &request) {
         return plain(&outbox, StatusCode::MISDIRECTED_REQUEST);
     }
     let has_methods = !client.is_for_metrics && (wire == Wire::Grpc || !flags.refuses_json);
     let Some(method) = Method::find(wire, request.uri().path()).filter(|_| has_methods) else {
+        // A path that names no method may be a probe.
         return match checked {
             Ok(()) => Box::pin(probes::serve(&worker, &client, request)).await,
             Err(error) => failure(wire, &outbox, error),
@@ -79,7 +77,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
     let is_http1 = request.version() < Version::HTTP_2;
     let mut body = Some(RequestBody::Direct(request.into_body()));
     let outcome = match checked {
-        // Unwind safety: all that outlives the request is released on drop.
+        // It is safe to catch a panic, because all that outlives the request is released on drop.
         Ok(()) => AssertUnwindSafe(run(&mut call, &mut body))
             .catch_unwind()
             .await
@@ -89,33 +87,37 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
     let outcome = outcome.map(|body| call.time_answer(body));
     match (call.end(outcome), body.filter(|_| is_http1)) {
         (Ok(body), _) => {
-            let mut answer = success(wire, body);
+            let mut response = success(wire, body);
             if let Some(ids) = upstream {
-                answer.headers_mut().insert(upstream::HEADER, ids);
+                response.headers_mut().insert(upstream::HEADER, ids);
             }
-            answer
+            response
         }
         (Err(error), None) => failure(wire, &outbox, error),
         (Err(error), Some(unread)) => Box::pin(skip_body(unread, failure(wire, &outbox, error))).await,
     }
 }
 
+/// Returns whether the request names one of these hosts. An empty list allows every host.
 fn names_one_of(hosts: &[String], request: &Request<Incoming>) -> bool {
     let authority = request.uri().authority().map(|target| target.as_str());
     let named = authority.or_else(|| request.headers().get(HOST)?.to_str().ok()).map(host_name);
     hosts.is_empty() || hosts.iter().any(|host| Some(host.as_str()) == named)
 }
 
-/// hyper closes the connection after a body that was not read, and the client's next request would fail.
-async fn skip_body(body: RequestBody, mut answer: Answer) -> Answer {
+/// Reads and discards the body of a refused HTTP/1 request. Otherwise hyper would close the connection, and the client's next request would
+/// fail. If the body is too large or too slow, the response announces the close.
+async fn skip_body(body: RequestBody, mut response: Answer) -> Answer {
     let deadline = Instant::now() + REFUSED_BODY_TIME_MAX;
     if collect_body(body, REFUSED_BODY_BYTES_MAX, None, Vec::new(), deadline).await.is_err() {
-        answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    answer
+    response
 }
 
-/// gRPC clients send any name as the host. Browsers cannot pass for them: they send `Origin` with every POST.
+/// Refuses requests that a web page of another site may have sent.
+///
+/// gRPC clients are exempt, because they send any name as the host. A browser cannot pass for one: it sends `Origin` with every POST.
 fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> Result<(), Error> {
     let headers = request.headers();
     if wire == Wire::Grpc && !headers.contains_key(ORIGIN) {
@@ -127,9 +129,9 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
     Ok(worker.shared.edge.browser_guard.check(authority, values, any_name)?)
 }
 
-/// A request that requires a leader also ends if the node is cut off after it has begun.
+/// Runs a request. One that requires a leader also ends if the node is cut off after the request has begun.
 async fn run(call: &mut Call, body: &mut Option<RequestBody>) -> Result<AnswerBody, Error> {
-    // A request for a lock first tries to leave its queue.
+    // A request for a lock is not cancelled here, because it first tries to leave the queue of the lock.
     let gives_up = call.requires_leader && !matches!(call.method, Method::Lock | Method::Campaign);
     let worker = call.worker.clone();
     tokio::select! {
@@ -141,17 +143,17 @@ async fn run(call: &mut Call, body: &mut Option<RequestBody>) -> Result<AnswerBo
     Err(if may_be_applied { Error::TIMED_OUT } else { Error::NO_LEADER })
 }
 
-/// Takes the body once the request is admitted.
+/// Admits a request and calls its service. It takes `body` only once the request is admitted.
 async fn dispatch(call: &mut Call, body: &mut Option<RequestBody>) -> Result<AnswerBody, Error> {
-    let _sign_in =
-        (call.method.access() == Access::Public).then(|| call.client.admit_sign_in()).transpose()?;
+    let is_sign_in = call.method.access() == Access::Public;
+    let _sign_in_permit = if is_sign_in { Some(call.client.admit_sign_in()?) } else { None };
     let permit = admit_counted(call, body).await?;
     let body = body.take().expect("a request is dispatched once");
     match call.method {
         Method::Range => kv::range(read(call, body, permit.as_ref()).await?, call).await,
         Method::Put => kv::put(read(call, body, permit.as_ref()).await?, call).await,
         Method::Txn => kv::txn(read(call, body, permit.as_ref()).await?, call).await,
-        // Boxed, which keeps the futures of the most frequent requests small.
+        // The box keeps the futures of the most frequent requests small.
         _ => Box::pin(dispatch_other(call, body, permit)).await,
     }
 }
@@ -159,9 +161,9 @@ async fn dispatch(call: &mut Call, body: &mut Option<RequestBody>) -> Result<Ans
 async fn dispatch_other(
     call: &mut Call,
     body: RequestBody,
-    place: Option<Permit>,
+    owned_permit: Option<Permit>,
 ) -> Result<AnswerBody, Error> {
-    let permit = place.as_ref();
+    let permit = owned_permit.as_ref();
     match call.method {
         Method::Range | Method::Put | Method::Txn => unreachable!("`dispatch` serves them"),
         Method::RangeStream => kv::range_stream(read(call, body, permit).await?, call).await,
@@ -173,9 +175,9 @@ async fn dispatch_other(
         Method::LeaseKeepAlive => keepalives::open(body, call).await,
         Method::LeaseTimeToLive => lease::time_to_live(read(call, body, permit).await?, call).await,
         Method::LeaseLeases => lease::list(read(call, body, permit).await?, call).await,
-        Method::Lock => lock::lock(read(call, body, permit).await?, call, place).await,
+        Method::Lock => lock::lock(read(call, body, permit).await?, call, owned_permit).await,
         Method::Unlock => lock::unlock(read(call, body, permit).await?, call).await,
-        Method::Campaign => election::campaign(read(call, body, permit).await?, call, place).await,
+        Method::Campaign => election::campaign(read(call, body, permit).await?, call, owned_permit).await,
         Method::Proclaim => election::proclaim(read(call, body, permit).await?, call).await,
         Method::Leader => election::leader(read(call, body, permit).await?, call).await,
         Method::Observe => election::observe(read(call, body, permit).await?, call).await,
@@ -218,12 +220,13 @@ async fn dispatch_other(
     }
 }
 
-/// A request that must wait for its admission counts in the backlog of its connection, with its body.
+/// Admits a request. If it must wait for that, the request and its body count in the backlog of its connection.
 async fn admit_counted(call: &mut Call, body: &mut Option<RequestBody>) -> Result<Option<Permit>, Error> {
     let backlog = call.client.outbox.backlog.clone();
     let window_bytes = call.worker.shared.options.stream_window_bytes;
     let token_bytes = call.caller.token_bytes();
     let mut admitted = pin!(admit(call));
+    // Most requests are admitted at the first poll, and need no accounting.
     if let Poll::Ready(admitted) = poll_fn(|cx| Poll::Ready(admitted.poll_unpin(cx))).await {
         return admitted;
     }
@@ -232,6 +235,7 @@ async fn admit_counted(call: &mut Call, body: &mut Option<RequestBody>) -> Resul
     admitted.await
 }
 
+/// Checks that the caller and the state of this node allow the request. Returns its permit, if its method needs one.
 async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     let access = call.method.access();
     if call.worker.node.mode().is_etcd() {
@@ -259,8 +263,9 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
         Access::Public | Access::Identity => Ok(None),
         Access::Operator => {
             call.authorize([call.method.need()])?;
-            // A snapshot is needed most when there is no quorum.
-            if !(call.method == Method::Snapshot && call.worker.node.mode().is_etcd()) {
+            // In etcd mode, no leader has to confirm the token for a snapshot, which is needed most when there is no quorum.
+            let works_without_quorum = call.method == Method::Snapshot && call.worker.node.mode().is_etcd();
+            if !works_without_quorum {
                 call.confirm_token().await?;
             }
             Ok(Some(call.worker.shared.edge.admission.admit_administration()?))
@@ -281,7 +286,7 @@ async fn receive(call: &Call, body: RequestBody, permit: Option<&Permit>) -> Res
     let envelope = ENVELOPE_BYTES_MAX.max(txn_parts_max(txn_list_max) * PART_ENVELOPE_BYTES);
     let bytes_max = match (call.method.access(), call.wire) {
         (Access::Keys, Wire::Grpc) => payload + envelope,
-        // Base64.
+        // JSON has keys and values in Base64, which takes four bytes for three.
         (Access::Keys, Wire::Json) => payload / 3 * 4 + envelope,
         _ if matches!(call.method, Method::RoleGrantPermission | Method::RoleRevokePermission) => {
             2 * ROLE_BYTES_MAX
@@ -294,9 +299,11 @@ async fn receive(call: &Call, body: RequestBody, permit: Option<&Permit>) -> Res
     };
     let bytes = collect_body(body, bytes_max, permit, Vec::new(), call.deadline).await?;
     call.worker.shared.traffic.count_received(call.wire, bytes.len());
-    // Only now: the body of a request that waits unread would be counted nowhere.
+    // The request waits for its client to read earlier responses only now, because an unread body would be counted nowhere.
     if call.method.access() == Access::Keys && !call.client.outbox.has_room() {
-        permit.map_or(Ok(()), Permit::start_waiting)?;
+        if let Some(permit) = permit {
+            permit.start_waiting()?;
+        }
         let _timer = stopwatch::time(Phase::Sending);
         let room = timeout_at(call.deadline.into(), call.client.outbox.wait_for_room());
         room.await.map_err(|_| Error::TOO_MANY_REQUESTS)?;
@@ -318,7 +325,9 @@ fn prepare_decoding<'a>(
     };
     if call.method == Method::Txn {
         let decoded_bytes = kv::check_txn_parts(call.wire, &bytes, txn_parts_max(txn_list_max))?;
-        permit.map_or(Ok(()), |permit| permit.reserve_body(decoded_bytes))?;
+        if let Some(permit) = permit {
+            permit.reserve_body(decoded_bytes)?;
+        }
     }
     Ok(bytes)
 }

@@ -1,4 +1,4 @@
-//! A connection above the limit: it serves one probe, or refuses one request.
+//! Serves a connection above the limit of the port: it responds to one probe, or refuses one request.
 //!
 //! A spare connection has no HTTP/2. A gRPC client would count it as ready, and send it calls that other nodes could serve.
 
@@ -23,8 +23,10 @@ use crate::services::probes::is_probe_method;
 use crate::wire::Wire;
 use crate::worker::{Client, Worker};
 
+/// Serves one request, unless the spare permit expires or the server stops first.
+///
 /// # Errors
-/// If the connection fails.
+/// Fails if the connection fails.
 pub(crate) async fn serve(
     worker: &Rc<Worker>,
     client: &Client,

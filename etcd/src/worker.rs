@@ -1,4 +1,4 @@
-//! What services work with: one thread's access to the node, and the connection of a client.
+//! Defines what the services work with: one thread's access to the node, and the connection of a client.
 
 use std::cell::OnceCell;
 use std::net::SocketAddr;
@@ -19,20 +19,20 @@ use crate::options::EtcdOptions;
 use crate::outbox::{Outbox, Traffic};
 use crate::proto::etcdserverpb::ResponseHeader;
 
-/// Time between two looks for the cluster of a node that starts.
+/// How often a request checks whether a starting node has joined its cluster.
 const START_POLL: Duration = Duration::from_millis(100);
-/// Sign-ins in flight on one connection. Anyone can send them, so a limit for the node would let anyone keep others out.
+/// The limit for sign-ins in flight on one connection. Anyone can send them, so a limit for the node would let anyone keep others out.
 const SIGN_INS_MAX: usize = 16;
-/// Checks and watches of the gRPC health service on one connection. Anyone can send them, too.
+/// The limit for checks and watches of the gRPC health service on one connection. Anyone can send them, too.
 const HEALTH_CALLS_MAX: usize = 16;
 /// The size limit for the headers of a request, without the room for a JWT.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
-/// Shared by all workers.
+/// The state that all workers of the port share.
 pub(crate) struct Shared {
     pub(crate) options: EtcdOptions,
     pub(crate) edge: Edge,
-    /// By method.
+    /// The counters of each method.
     pub(crate) counters: Vec<Arc<MethodCounters>>,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) connection_limit: Arc<ConnectionLimit>,
@@ -41,9 +41,9 @@ pub(crate) struct Shared {
     /// One snapshot at a time is converted into etcd's format, which bounds the memory and the disk space for that.
     pub(crate) snapshot_turn: Arc<Mutex<()>>,
     pub(crate) traffic: Arc<Traffic>,
-    /// Takes no new requests.
+    /// After this signal, the port takes no new requests.
     pub(crate) stop: StopSignal,
-    /// Drops those in flight.
+    /// After this signal, the port drops the requests in flight.
     pub(crate) abort: StopSignal,
 }
 
@@ -51,20 +51,20 @@ pub(crate) struct Worker {
     pub(crate) node: WorkerHandle,
     pub(crate) shared: Arc<Shared>,
     pub(crate) pool: Rc<Pool>,
-    /// For the keepalives in flight. They take all room that they find, so they have their own.
+    /// The memory for the keepalives in flight. They take all room that they find, so they have a pool of their own.
     pub(crate) keepalive_pool: Rc<Pool>,
-    /// Of the cluster and of this member.
+    /// The ids of the cluster and of this member.
     ids: OnceCell<(u64, NodeId)>,
 }
 
-/// One connection.
+/// The state of one connection.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) address: SocketAddr,
-    /// Each request and each unsent message has a reference.
+    /// The unsent responses. Each request and each unsent message holds a reference to the outbox.
     pub(crate) outbox: Rc<Outbox>,
     pub(crate) certificate: Option<Rc<ShownCertificate>>,
-    /// Whether its port serves only probes and metrics.
+    /// Whether the port of this connection serves only probes and metrics.
     pub(crate) is_for_metrics: bool,
     pub(crate) has_tls: bool,
     health_calls: Arc<Semaphore>,
@@ -96,21 +96,22 @@ impl Client {
 impl Worker {
     pub(crate) fn new(node: WorkerHandle, shared: Arc<Shared>) -> Self {
         let bytes_max = shared.options.backlog_bytes_max;
-        let [pool, keepalive_pool] = [bytes_max, bytes_max / 4].map(|bytes| Pool::new(bytes).into());
+        let pool = Pool::new(bytes_max).into();
+        let keepalive_pool = Pool::new(bytes_max / 4).into();
         Self { node, shared, pool, keepalive_pool, ids: OnceCell::new() }
     }
 
-    /// Whether it has rules of access. In etcd mode, they apply only while authentication is enabled.
+    /// Returns whether the node has rules of access. In etcd mode, they apply only while authentication is enabled.
     pub(crate) fn is_secure(&self) -> bool {
         self.shared.options.tls.is_some() || self.node.mode().is_etcd()
     }
 
-    /// The size limit for the headers of a request. Only a node that accepts JWTs spends memory on them.
+    /// Returns the size limit for the headers of a request. Only a node that accepts JWTs spends memory on them.
     pub(crate) fn head_bytes_max(&self) -> usize {
         HEAD_BYTES_MAX + self.shared.edge.jwt.as_ref().map_or(0, |_| JWT_BYTES_MAX)
     }
 
-    /// As far as this node knows.
+    /// Returns whether authentication is enabled, as far as this node knows.
     pub(crate) fn is_auth_enabled(&self) -> bool {
         self.shared.options.tls.is_some()
             || (self.node.mode().is_etcd() && users::known(&self.node).is_auth_enabled())

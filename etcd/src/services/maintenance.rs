@@ -16,7 +16,8 @@ use crate::proto::etcdserverpb::{
 };
 use crate::services::kv::request::positive;
 
-/// Clients choose features by it. etcd's Go client 3.7 can be told to refuse a server below 3.6 (ADR 32).
+/// The version of etcd that the node reports. Clients choose features by it, and etcd's Go client 3.7 can be told to refuse a server below
+/// 3.6 (ADR 32).
 pub const SERVER_VERSION: &str = "3.6.11";
 /// Snapshots have the format of 3.5, as those of a 3.6 that is ready for a downgrade.
 pub(super) const CLUSTER_VERSION: &str = "3.5.0";
@@ -66,13 +67,13 @@ pub(crate) async fn alarm(request: AlarmRequest, call: &Call) -> Result<AnswerBo
         all.sort_unstable();
     }
     let wanted = all.into_iter().filter(|(_, alarm)| [AlarmType::None, *alarm].contains(&request.alarm()));
-    // The answer to a deactivation lists the alarms that it has ended.
+    // The response to a deactivation lists the alarms that it has ended. There are none, because alarms end only with their cause.
     let wanted = wanted.filter(|_| request.action() == AlarmAction::Get);
     let alarms = wanted.map(|(member_id, alarm)| AlarmMember { member_id, alarm: alarm.into() }).collect();
     Ok(call.reply(&AlarmResponse { header: call.worker.header(call.worker.node.revision()), alarms }))
 }
 
-/// RocksDB frees space by itself.
+/// Does nothing, because RocksDB frees space by itself.
 pub(crate) fn defragment(_: DefragmentRequest, call: &Call) -> AnswerBody {
     call.reply(&DefragmentResponse {})
 }
@@ -90,15 +91,16 @@ pub(crate) async fn hash_kv(request: HashKvRequest, call: &Call) -> Result<Answe
     Ok(call.reply(&HashKvResponse { header, hash, compact_revision, hash_revision: revision.cast_signed() }))
 }
 
-/// CRC-32C of the local keys as a backup encodes them, and their revision.
+/// Returns the CRC-32C of the local keys as a backup encodes them, and their revision.
 async fn hash_at(call: &Call, revision: Option<Revision>) -> Result<(u32, Revision), Error> {
-    let (node, query) = (&call.worker.node, ListQuery { revision, ..ListQuery::default() });
+    let node = &call.worker.node;
+    let query = ListQuery { revision, ..ListQuery::default() };
     let keys =
         PageStream { query, items_max: None, streams_max: STREAMED_LISTINGS_MAX, encode: encode_record };
     let (listing, first) = keys.begin(node, Consistency::Stale.into(), call.deadline).await?;
     let pages = keys.pages(node, &listing, first, call.worker.shared.options.request_timeout)?;
     let hash = pages.try_fold(0, async |hash, page| Ok(crc32c::crc32c_append(hash, &page.body))).await;
-    // JSON leaves a zero out, and that is the hash of an empty store.
+    // The hash of an empty store is zero, which JSON would leave out. So zero is reported as 1.
     Ok((hash.map_err(|error| Error::new(Code::Unavailable, error))?.max(1), listing.revision()))
 }
 
@@ -111,7 +113,7 @@ fn types(Alarms { is_full, is_corrupt }: Alarms) -> impl Iterator<Item = AlarmTy
     is_full.then_some(AlarmType::Nospace).into_iter().chain(is_corrupt.then_some(AlarmType::Corrupt))
 }
 
-/// The size of the store at which writes are refused.
+/// Returns the size of the store at which writes are refused.
 pub(super) fn quota_bytes(status: &NodeStatus) -> Option<u64> {
     let fitting = status.store.disk_bytes.saturating_add(status.disk?.room_bytes);
     Some(fitting.min(status.quota_bytes.unwrap_or(u64::MAX)))

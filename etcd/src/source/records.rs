@@ -1,4 +1,4 @@
-//! From the keys and events in etcd's messages to those of this cluster.
+//! Converts the keys and events in etcd's messages to those of this cluster.
 
 use bytes::Bytes;
 use vaultdb_actors::follow::{SourceError, SourceEvent};

@@ -25,8 +25,9 @@ use crate::proto::etcdserverpb::{
 
 /// The outcome of the first attempt to read a range.
 enum Read {
+    /// The result was small enough to be read at once.
     Whole(Transacted),
-    /// Too large for that. The store is fresh enough by now.
+    /// The result is too large to be read at once. The first attempt has passed the read barrier, so the store is fresh enough.
     InPages(Get),
 }
 
@@ -37,7 +38,7 @@ pub(crate) async fn range(range: RangeRequest, call: &mut Call) -> Result<Answer
     }
 }
 
-/// Only over gRPC.
+/// Serves `RangeStream`, which exists only in gRPC.
 pub(crate) async fn range_stream(range: RangeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     request::check_streamable(&range)?;
     let Transacted { revision, mut answer, reservation } = match read(range, call).await? {
@@ -51,6 +52,7 @@ pub(crate) async fn range_stream(range: RangeRequest, call: &mut Call) -> Result
     Ok(call.reply_with(reservation, move || range_stream::message(response::range(header, found))).await)
 }
 
+/// Tries to read a range as one small result.
 async fn read(range: RangeRequest, call: &mut Call) -> Result<Read, Error> {
     let is_serializable = range.serializable;
     let get = match request::range(range)? {
@@ -68,6 +70,7 @@ async fn read(range: RangeRequest, call: &mut Call) -> Result<Read, Error> {
 
 pub(crate) async fn put(put: PutRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     check_write_size(call, put.encoded_len())?;
+    // Only a plain `Put` becomes a `Set`. One with a lease or another option runs as a transaction.
     let (key, value) = match request::put(put)? {
         Operation::Set { key, value: Some(value), lease: Attach::To(None), with_before: false } => {
             (key, value)
@@ -94,6 +97,7 @@ pub(crate) async fn delete_range(delete: DeleteRangeRequest, call: &mut Call) ->
 
 pub(crate) async fn txn(txn: TxnRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     let is_serializable = request::is_serializable(&txn);
+    // The size limit applies only to a transaction that can write, which is known once it has been converted.
     let fits = check_write_size(call, txn.encoded_len());
     let txn = request::txn_within(txn, call.worker.shared.options.limits.txn_list_max)?;
     if !txn.is_read_only() {
@@ -108,21 +112,17 @@ pub(crate) async fn compact(request: CompactionRequest, call: &Call) -> Result<A
     let oldest = u64::try_from(request.revision).map_err(|_| Error::COMPACTED)?;
     let revision = vaultdb_actors::compact(&call.writer(), oldest, call.deadline).await?;
     if request.physical {
-        // Other errors would say that nothing was compacted.
+        // The compaction has been applied, but any other error would tell the client that nothing was compacted.
         clean_history(&call.worker.node, oldest, call.deadline).await.map_err(|_| Error::TIMED_OUT)?;
     }
     Ok(call.reply(&CompactionResponse { header: call.worker.header(revision) }))
 }
 
 fn check_write_size(call: &Call, bytes: usize) -> Result<(), Error> {
-    call.worker
-        .shared
-        .options
-        .flags
-        .write_bytes_max
-        .is_none_or(|max| bytes <= max)
-        .then_some(())
-        .ok_or(Error::TOO_LARGE)
+    match call.worker.shared.options.flags.write_bytes_max {
+        Some(bytes_max) if bytes > bytes_max => Err(Error::TOO_LARGE),
+        _ => Ok(()),
+    }
 }
 
 async fn run_one(call: &mut Call, operation: Operation, is_serializable: bool) -> Result<AnswerBody, Error> {

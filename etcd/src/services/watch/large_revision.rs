@@ -12,24 +12,30 @@ use crate::error::Error;
 use crate::wire::Wire;
 
 pub(super) struct LargeRevision {
-    /// Without events between two parts.
+    /// The message for the revision. Between two parts, it holds no events.
     notice: Notice,
     /// The beginning of the message, until it is sent.
     head: Option<Vec<u8>>,
-    /// What the length in that beginning leaves for the events that are not sent yet. `None` if no length was announced.
+    /// The size of the events that the announced length of the message still has room for. It is `None` if no length was announced.
     unsent_bytes: Option<u64>,
     is_complete: bool,
 }
 
 impl LargeRevision {
-    /// The inner error is the revision from which the client can watch again, after it has listed its keys.
+    /// Prepares to send a revision.
+    ///
+    /// The inner error means that it cannot be sent. It holds the revision from which the client can watch again, after it has listed its
+    /// keys.
     pub(super) async fn begin(
         notice: Notice,
         revision: Revision,
         watch: &Watch,
         wire: Wire,
     ) -> Result<Result<Self, Revision>, Error> {
-        let (with_before, mut head, mut events_bytes) = (notice.format.with_before, Vec::new(), 0);
+        let with_before = notice.format.with_before;
+        let mut head = Vec::new();
+        let mut events_bytes = 0;
+        // A gRPC message begins with its length, so the events of a single message must be measured before they are sent.
         let has_length = wire == Wire::Grpc && !notice.format.in_fragments;
         if has_length {
             events_bytes = match watch.measure_parts(move |event| binary_size(event, with_before)).await {
@@ -40,7 +46,7 @@ impl LargeRevision {
         let unsent_bytes = has_length.then_some(events_bytes);
         Ok(match notice::open(wire, &notice.response, events_bytes, &mut head) {
             Ok(()) => Ok(Self { notice, head: Some(head), unsent_bytes, is_complete: false }),
-            // No message can hold it.
+            // No message can hold the revision, so the client must continue after it.
             Err(_) => Err(revision + 1),
         })
     }
@@ -53,7 +59,7 @@ impl LargeRevision {
         self.is_complete
     }
 
-    /// `None` if there is no room for the next part.
+    /// Returns the next encoded part, or `None` if the connection has no room for it.
     pub(super) async fn next(&mut self, watch: &mut Watch, call: &Call) -> Result<Option<Vec<u8>>, Error> {
         let events = watch.next().await.map_err(|error| {
             log::warn!("a watch stream was aborted inside a revision: {error}");
@@ -70,7 +76,8 @@ impl LargeRevision {
             self.notice.events = Vec::new();
             return Ok(Some(fragments));
         }
-        let (is_first, mut out) = (self.head.is_some(), self.head.take().unwrap_or_default());
+        let is_first = self.head.is_some();
+        let mut out = self.head.take().unwrap_or_default();
         let head_bytes = out.len();
         notice::push_events(call.wire, &events, self.notice.format, is_first, &mut out);
         self.count_sent((out.len() - head_bytes) as u64)?;

@@ -15,15 +15,16 @@ use crate::proto::mvccpb::{Event, KeyValue};
 use crate::services::kv::response::key_value;
 use crate::wire::{Wire, STREAMED_JSON};
 
-/// In answers to progress requests and to refused watches.
+/// The watch id in the responses to progress requests and to refused watches.
 pub(super) const NO_WATCH: i64 = -1;
-/// Events of one fragment, unless it has only one. With their framing they stay below etcd's 2 MiB.
+/// The size limit for the events of one fragment, unless it has only one event. With their framing they stay below etcd's 2 MiB.
 const FRAGMENT_BYTES_MAX: usize = 1536 * 1024;
 /// The number of the field `events`.
 const EVENTS_TAG: u32 = 11;
-/// What a message has besides its events, generously.
+/// A generous estimate of the size of a message without its events.
 const ENVELOPE_BYTES: usize = 256;
-/// To encode a larger event for gRPC is mostly to copy its values, which a shared encoding would not save.
+/// Watchers share the gRPC encoding of events up to this size. Encoding a larger event is mostly copying its values, which a shared
+/// encoding would not save.
 const SHARED_BYTES_MAX: usize = 1_024;
 
 /// How a watch wants its events.
@@ -35,7 +36,7 @@ pub(super) struct Format {
 
 #[derive(Default)]
 pub(super) struct Notice {
-    /// Without its events. The session adds the header.
+    /// The response without its events. The session adds the header.
     pub(super) response: WatchResponse,
     pub(super) revision: Revision,
     pub(super) events: WatchEvents,
@@ -75,11 +76,14 @@ impl Notice {
         Self { events, format, ..Self::progress(watch_id, revision) }
     }
 
-    /// Fragments follow each other directly. If the events are a part of their revision, all messages are fragments.
+    /// Encodes the notice as one message, or as fragments that follow each other directly. If the revision continues after these events,
+    /// the last message is a fragment, too.
     pub(super) fn encode(&self, wire: Wire) -> Vec<u8> {
-        let (mut out, mut rest) = (Vec::new(), &self.events[..]);
+        let mut out = Vec::new();
+        let mut rest = &self.events[..];
         while !rest.is_empty() {
             let (count, bytes) = self.first_message(wire, rest);
+            debug_assert!(count > 0, "each message takes at least one event");
             let (events, later) = rest.split_at(count);
             let fragment = !later.is_empty() || events[count - 1].is_continued();
             out.reserve_exact(ENVELOPE_BYTES + bytes);
@@ -95,9 +99,11 @@ impl Notice {
         out
     }
 
-    /// The number of its events, and their encoded size.
+    /// Returns how many of these events go into the next message, and their encoded size.
     fn first_message(&self, wire: Wire, events: &[Arc<WatchEvent>]) -> (usize, usize) {
-        let (Format { with_before, in_fragments }, mut binary_bytes, mut bytes) = (self.format, 0, 0);
+        let Format { with_before, in_fragments } = self.format;
+        let mut binary_bytes = 0;
+        let mut bytes = 0;
         for (count, change) in events.iter().enumerate() {
             binary_bytes += shared_binary(change, with_before)
                 .map_or_else(|| binary_size(change, with_before), Bytes::len);
@@ -113,7 +119,7 @@ impl Notice {
     }
 }
 
-/// Begins a message whose events have this size. That matters only for gRPC.
+/// Begins a message whose events have the size `events_bytes`. The size matters only for gRPC.
 pub(super) fn open(
     wire: Wire,
     response: &WatchResponse,
@@ -140,7 +146,10 @@ pub(super) fn push_events(
                 None => message::encode(EVENTS_TAG, &event(change, format.with_before), out),
             },
             Wire::Json => {
-                out.extend((index > 0 || !are_first).then_some(b','));
+                let follows_event = index > 0 || !are_first;
+                if follows_event {
+                    out.push(b',');
+                }
                 out.extend_from_slice(change.encoded(format.with_before, json));
             }
         }
@@ -154,12 +163,12 @@ pub(super) fn close(wire: Wire, out: &mut Vec<u8>) {
     }
 }
 
-/// In a gRPC message.
+/// Returns the size of an event in a gRPC message.
 pub(super) fn binary_size(change: &KeyEvent, with_before: bool) -> usize {
     message::encoded_len(EVENTS_TAG, &event(change, with_before))
 }
 
-/// Encodes a small event once for all watchers.
+/// Returns the gRPC encoding of a small event, which is computed once for all watchers. Returns `None` for a large event.
 fn shared_binary(change: &WatchEvent, with_before: bool) -> Option<&Bytes> {
     let encode = |change: &KeyEvent, with_before| {
         let event = event(change, with_before);
@@ -184,7 +193,7 @@ fn event(KeyEvent { key, revision, before, after, new_lease, .. }: &KeyEvent, wi
             KeyValue { key: key.clone().into(), mod_revision: *revision as i64, ..KeyValue::default() },
         ),
     };
-    // Another watch of the key may have asked for it.
+    // The event may have the previous value only because another watch of the key has asked for it.
     let before = before.as_ref().filter(|_| with_before);
     Event {
         r#type: kind.into(),
