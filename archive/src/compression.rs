@@ -12,11 +12,11 @@ use tokio::task::{spawn_blocking, JoinHandle};
 use zstd::stream::raw::{DParameter, Decoder, Operation};
 
 const LEVEL: i32 = 3;
-/// A reader needs as much memory as one frame has.
+/// The size of a frame, as a power of two. A reader needs as much memory as one frame has.
 const FRAME_BYTES_LOG: u32 = 20;
 const FRAME_BYTES: usize = 1 << FRAME_BYTES_LOG;
 const RATIO_MAX: usize = 256;
-/// These begin a frame, and a frame that readers skip (RFC 8878).
+/// These numbers begin a frame, and a frame that readers skip (RFC 8878).
 const MAGIC: [u8; 4] = 0xFD2F_B528_u32.to_le_bytes();
 const SKIPPABLE_MAGIC: u32 = 0x184D_2A50;
 
@@ -32,7 +32,9 @@ impl Compression {
     pub async fn push(&mut self, mut plain: Bytes) -> Vec<Bytes> {
         let mut frames = Vec::new();
         while !plain.is_empty() {
-            self.unwritten.put(plain.split_to(plain.len().min(FRAME_BYTES - self.unwritten.len())));
+            let room = FRAME_BYTES - self.unwritten.len();
+            let taken = plain.split_to(plain.len().min(room));
+            self.unwritten.put(taken);
             if self.unwritten.len() == FRAME_BYTES {
                 frames.extend(self.start_frame().await);
             }
@@ -62,13 +64,14 @@ impl Compression {
 
 fn compress(plain: &[u8]) -> Bytes {
     let mut frame = zstd::bulk::compress(plain, LEVEL).expect("the level is valid");
+    // A frame that is too small for `RATIO_MAX` is padded with a frame that readers skip.
     let missing_bytes = (plain.len() / RATIO_MAX).saturating_sub(frame.len());
     if missing_bytes > 0 {
         frame.put_u32_le(SKIPPABLE_MAGIC);
         frame.put_u32_le(missing_bytes as u32);
         frame.put_bytes(0, missing_bytes);
     }
-    // The library has reserved room for the worst case.
+    // The library has reserved room for the worst case, which the conversion frees.
     frame.into_boxed_slice().into()
 }
 
@@ -92,18 +95,22 @@ impl<R: AsyncRead + Unpin> Decompressed<R> {
         }
     }
 
-    /// How much of the input was read.
+    /// Returns how much of the input has been read.
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.stored_bytes
     }
 
-    /// Returns 0 only at the end.
+    /// Reads plain bytes. It returns 0 only at the end of the input.
     pub(crate) async fn read(&mut self, plain: &mut [u8]) -> io::Result<usize> {
         if self.stored_bytes == 0 && is_compressed(self.input.fill_buf().await?) {
-            self.decoder.insert(Decoder::new()?).set_parameter(DParameter::WindowLogMax(FRAME_BYTES_LOG))?;
+            let decoder = self.decoder.insert(Decoder::new()?);
+            // This limits the memory that a damaged or foreign frame can demand.
+            decoder.set_parameter(DParameter::WindowLogMax(FRAME_BYTES_LOG))?;
         }
         let Some(decoder) = &mut self.decoder else {
-            return self.input.read(plain).await.inspect(|count| self.stored_bytes += *count as u64);
+            let count = self.input.read(plain).await?;
+            self.stored_bytes += count as u64;
+            return Ok(count);
         };
         loop {
             let stored = self.input.fill_buf().await?;
@@ -128,7 +135,7 @@ impl<R: AsyncRead + Unpin> Decompressed<R> {
     }
 }
 
-/// Whether an object or a file with this beginning is compressed. The first read may return less than the whole magic number.
+/// Returns whether an object or a file with this beginning is compressed. The first read may return less than the whole magic number.
 pub fn is_compressed(beginning: &[u8]) -> bool {
     !beginning.is_empty() && beginning.iter().zip(MAGIC).all(|(found, expected)| *found == expected)
 }

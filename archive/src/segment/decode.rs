@@ -16,9 +16,9 @@ use crate::store::ObjectReader;
 pub struct Changes {
     /// The mark of the revision after which the segment begins. Only the first frame can have it.
     pub follows: Option<u64>,
-    /// Those of keys in this frame or a later one. A lease that had ended when the segment was written is missing.
+    /// The leases of keys in this frame or a later one. A lease that had ended when the segment was written is missing.
     pub leases: Vec<Lease>,
-    /// In the order of the history, without [`KeyEvent::before`].
+    /// The events in the order of the history, without [`KeyEvent::before`].
     pub events: Vec<KeyEvent>,
 }
 
@@ -39,7 +39,7 @@ enum State {
 }
 
 impl SegmentReader {
-    /// `input` must have the segment `object` of this cluster.
+    /// Checks the format of a segment. `input` must have the segment `object` of this cluster.
     pub async fn begin(
         mut input: ObjectReader,
         cluster_id: &str,
@@ -58,17 +58,18 @@ impl SegmentReader {
         Ok(Self { input, cluster_id: cluster_id.to_owned(), object, checksum: 0, state: State::Unread })
     }
 
-    /// `None` once the segment is known to be complete.
+    /// Returns the changes of the next frame, or `None` once the segment is known to be complete.
     ///
     /// # Errors
-    /// [`ArchiveError`]. The reader is unusable afterwards.
+    /// Fails if the segment cannot be read or is damaged. The reader is unusable afterwards.
     pub async fn next(&mut self) -> Result<Option<Changes>, ArchiveError> {
         if self.state == State::Ended {
             let is_at_end = self.input.read(1).await?.is_empty();
             return is_at_end.then_some(None).ok_or_else(|| self.input.damaged("bytes follow its end"));
         }
         let frame = self.frame().await?;
-        let (mut rest, mut changes) = (&frame[..], Changes::default());
+        let mut rest = &frame[..];
+        let mut changes = Changes::default();
         while !rest.is_empty() {
             let entry;
             (entry, rest) = postcard::take_from_bytes(rest)
@@ -96,7 +97,7 @@ impl SegmentReader {
         (read.len() == bytes).then_some(read).ok_or_else(|| self.input.damaged("it is truncated"))
     }
 
-    /// Returns the state after the entry.
+    /// Checks that an entry may follow the earlier ones, and adds it to `changes`. Returns the state after the entry.
     fn accept(&self, entry: Entry, changes: &mut Changes) -> Result<State, String> {
         let (reached, reached_ms) = match self.state {
             State::InRevision { revision, time_ms } => (revision, time_ms),

@@ -23,14 +23,14 @@ use crate::error::ArchiveError;
 use crate::object::Object;
 
 const WRITE: &str = "write to";
-/// S3 takes no more. Cloudflare's R2 also demands that all but the last have the same size.
+/// S3 accepts no more parts than this. Cloudflare's R2 also demands that all but the last have the same size.
 const PARTS_MAX: u64 = 10_000;
 const PART_BYTES_MIN: u64 = 8 << 20;
 /// Two parts are in memory: one is sent while the next is filled. This allows objects of 625 GiB.
 const PART_BYTES_MAX: u64 = 64 << 20;
 /// An object may be this many times as large as expected.
 const ESTIMATE_MARGIN: u64 = 2;
-/// Lengths, revisions, version and lease of a key in a backup, rounded up.
+/// The size of the lengths, revisions, version and lease of a key in a backup, rounded up.
 const RECORD_OVERHEAD_BYTES: u64 = 40;
 
 /// Each task that discards the parts of an object holds a read lock.
@@ -49,15 +49,15 @@ struct Upload {
     unsent: VecDeque<Bytes>,
     unsent_bytes: u64,
     multipart: Option<Box<dyn MultipartUpload>>,
-    /// Has the task that sends the previous part. A set ends its tasks when it is dropped.
+    /// Holds the task that sends the previous part. A set ends its tasks when it is dropped.
     sending: JoinSet<Result<(), ArchiveError>>,
     parts: u64,
     part_bytes: u64,
 }
 
 impl ObjectWriter {
-    /// Sets [`Object::is_encrypted`] and [`Object::bytes`] by itself. The `bytes` that are given are an estimate, which matters only
-    /// for an object of tens of gigabytes.
+    /// Begins an object. The writer sets [`Object::is_encrypted`] and [`Object::bytes`] by itself. The `bytes` that are given are an
+    /// estimate, which matters only for an object of tens of gigabytes.
     pub fn begin(archive: &Archive, cluster_id: &str, object: Object, recipients: &Recipients) -> Self {
         let upload = Upload {
             archive: archive.clone(),
@@ -85,8 +85,10 @@ impl ObjectWriter {
         }
     }
 
+    /// Appends these pieces to the object.
+    ///
     /// # Errors
-    /// [`ArchiveError::Store`]. The writer is unusable afterwards.
+    /// Fails with [`ArchiveError::Store`]. The writer is unusable afterwards.
     pub async fn write(&mut self, pieces: impl IntoIterator<Item = Bytes>) -> Result<(), ArchiveError> {
         for piece in pieces {
             let frames = match &mut self.compression {
@@ -100,10 +102,10 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// Returns the object once it is durable. One of the same name counts as this one: it has the same revisions.
+    /// Returns the object once it is durable. An existing object of the same name counts as this one, because it has the same revisions.
     ///
     /// # Errors
-    /// [`ArchiveError::Store`]. The object may exist all the same, but only whole.
+    /// Fails with [`ArchiveError::Store`]. The object may exist all the same, but only whole.
     pub async fn finish(self) -> Result<Object, ArchiveError> {
         let Self { compression, mut encryption, mut upload } = self;
         if let Some(compression) = compression {
@@ -117,9 +119,12 @@ impl ObjectWriter {
         }
         upload.wait_for_part().await?;
         match &mut upload.multipart {
-            Some(multipart) => drop(upload.archive.step(WRITE, multipart.complete()).await?),
+            Some(multipart) => {
+                upload.archive.step(WRITE, multipart.complete()).await?;
+            }
             None => upload.put().await?,
         }
+        // The upload is complete, so dropping it must not abort it.
         upload.multipart = None;
         Ok(upload.object)
     }
@@ -146,7 +151,8 @@ impl Upload {
             return Err(self.archive.failed(WRITE, cause));
         }
         self.wait_for_part().await?;
-        let (payload, path) = (self.take(bytes), self.path());
+        let payload = self.take(bytes);
+        let path = self.path();
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
             none => none.insert(self.archive.step(WRITE, begin_multipart(&self.archive, path)).await?),
@@ -162,12 +168,16 @@ impl Upload {
         self.sending.join_next().await.map_or(Ok(()), |sent| sent.expect("sending does not panic"))
     }
 
+    /// Writes a small object with one request.
     async fn put(&mut self) -> Result<(), ArchiveError> {
-        let (payload, path) = (self.take(self.unsent_bytes), self.path());
-        let (archive, cluster_id, object) = (&self.archive, &self.cluster_id, self.object);
+        let payload = self.take(self.unsent_bytes);
+        let path = self.path();
+        let archive = &self.archive;
+        let cluster_id = &self.cluster_id;
+        let object = self.object;
         let put = async {
             match archive.store.put_opts(&path, payload.clone(), PutMode::Create.into()).await {
-                // S3 also answers so if a concurrent request is in the way, which may still fail.
+                // S3 also responds so if a concurrent request is in the way, which may still fail. So a listing must show the object.
                 Err(error @ Error::AlreadyExists { .. }) => {
                     let names = archive.names(cluster_id, object.folder(), object.revision);
                     let exists = names
@@ -181,9 +191,12 @@ impl Upload {
         archive.step(WRITE, put).await
     }
 
+    /// Takes the first `bytes` of the unsent data.
     fn take(&mut self, bytes: u64) -> PutPayload {
+        debug_assert!(bytes <= self.unsent_bytes, "only data that was pushed can be sent");
         self.unsent_bytes -= bytes;
-        let (mut left, mut pieces) = (bytes, Vec::new());
+        let mut left = bytes;
+        let mut pieces = Vec::new();
         while let Some(first) = self.unsent.front_mut().filter(|_| left > 0) {
             let piece = first.split_to(first.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
             if first.is_empty() {
@@ -207,7 +220,7 @@ impl Drop for Upload {
             runtime.spawn(async move {
                 let _discarding = discarding;
                 // If this fails, too, the parts stay until the bucket's lifecycle rule removes them.
-                drop(timeout(STEP_TIMEOUT, multipart.abort()).await);
+                let _ = timeout(STEP_TIMEOUT, multipart.abort()).await;
                 // Closing a file may wait for its disk.
                 spawn_blocking(move || drop(multipart));
             });
@@ -217,10 +230,12 @@ impl Drop for Upload {
 
 /// Waits until the parts of all dropped writers are discarded. A command calls this before it exits, which would end those tasks.
 pub async fn wait_for_discards() {
-    drop(DISCARDS.write().await);
+    // The write lock is free only once no task holds a read lock.
+    let _no_discards = DISCARDS.write().await;
 }
 
-/// For a directory, object_store creates the file on the thread that asks, unlike in its other calls.
+/// Begins an upload in parts. For a directory, this runs on the blocking pool: unlike in its other calls, object_store creates the file on
+/// the calling thread.
 async fn begin_multipart(archive: &Archive, path: Path) -> Result<Box<dyn MultipartUpload>, Error> {
     let store = archive.store.clone();
     let begin = async move { store.put_multipart(&path).await };
@@ -230,7 +245,8 @@ async fn begin_multipart(archive: &Archive, path: Path) -> Result<Box<dyn Multip
     }
 }
 
-/// Whether the store cannot write "only if absent": a server without `If-None-Match`, or a file system without hard links.
+/// Returns whether the error means that the store cannot write "only if absent". That is true of a server without `If-None-Match`, and of a
+/// file system without hard links.
 fn lacks_conditions(error: &Error) -> bool {
     let cause = cause(error);
     matches!(error, Error::NotImplemented { .. })
@@ -245,7 +261,7 @@ fn lacks_conditions(error: &Error) -> bool {
         .any(|words| cause.contains(words))
 }
 
-/// The size of a full backup of this many keys, which have this many bytes with their values.
+/// Estimates the size of a full backup of this many keys, which have this many bytes with their values.
 pub fn estimate_bytes(keys: u64, bytes: u64) -> u64 {
     keys.saturating_mul(RECORD_OVERHEAD_BYTES).saturating_add(bytes)
 }

@@ -17,7 +17,7 @@ use crate::segment::SegmentEncoder;
 
 /// A segment ends with the page that makes it this large, so that it usually takes one request.
 const SEGMENT_BYTES: usize = 6 << 20;
-/// Of the events that are read at once. A larger revision gets a segment of its own.
+/// The size limit for the events that are read at once. A larger revision gets a segment of its own.
 const PAGE_BYTES: usize = 1 << 20;
 /// Beyond this many leases, a segment may repeat one.
 const KNOWN_LEASES_MAX: usize = 100_000;
@@ -43,7 +43,7 @@ impl From<ArchiveError> for NotUploaded {
     }
 }
 
-/// Whether the changes after a revision fill a segment, or were compacted and are about to be removed.
+/// Returns whether the changes after a revision fill a segment, or were compacted and are about to be removed.
 pub(super) async fn are_urgent(target: &Target, after: Revision) -> bool {
     let are_urgent = target.history(move |history| {
         Ok(history.span().oldest > after + 1 || history.bytes_from(after + 1)? >= SEGMENT_BYTES as u64)
@@ -51,13 +51,13 @@ pub(super) async fn are_urgent(target: &Target, after: Revision) -> bool {
     are_urgent.await.unwrap_or(false)
 }
 
-/// Uploads one segment that begins after a revision. It reaches `until`, which the store has, if that fits.
+/// Uploads one segment that begins after revision `after`. It reaches revision `until` if that fits. The store must have `until`.
 pub(super) async fn upload(target: &Target, after: Revision, until: Revision) -> Result<Object, NotUploaded> {
     let mut segment = Segment::begin(target, after).await?;
     let mut reached = after;
     'pages: while reached < until && segment.encoder.bytes() < SEGMENT_BYTES {
         let page = target.history(move |history| {
-            // Or an empty page would be taken for a large revision.
+            // Without this check, an empty page would be taken for a large revision.
             let current = history.span().current;
             if current <= reached {
                 return Err(Refusal::FutureRevision { current }.into());
@@ -67,14 +67,16 @@ pub(super) async fn upload(target: &Target, after: Revision, until: Revision) ->
         let KeyEvents { events, next } = page.await?;
         match next - 1 {
             last if last > reached => reached = last,
+            // The page is empty, so the next revision is larger than a page. It needs a segment of its own.
             _ if segment.last.is_none() => return upload_large(segment, after, next).await,
             _ => break,
         }
         for event in events {
-            if segment
+            // The times in a segment must not fall, so the segment ends before such a revision.
+            let time_falls = segment
                 .last
-                .is_some_and(|(revision, time_ms)| event.revision > revision && event.time_ms < time_ms)
-            {
+                .is_some_and(|(revision, time_ms)| event.revision > revision && event.time_ms < time_ms);
+            if time_falls {
                 reached = event.revision - 1;
                 break 'pages;
             }
@@ -93,16 +95,20 @@ async fn upload_large(
     revision: Revision,
 ) -> Result<Object, NotUploaded> {
     let target = segment.target;
-    // Its size may get it compacted. Pinning what is compacted already would let a slow archive fill the disk.
+    // The size of the revision may get it compacted, so it is pinned. A revision that is compacted already is not, because a slow archive
+    // could then fill the disk.
     let pin =
         target.history(move |history| Ok((history.span().oldest <= revision).then(|| history.pin(revision))));
     let _pin = pin.await?;
-    let (mut index, mut writer) = (0, None);
+    let mut index = 0;
+    let mut writer = None;
     loop {
         let (events, next) = page_of_revision(target, revision, index).await?;
         index = next;
         let is_last = events.is_empty();
-        events.into_iter().for_each(|event| segment.push(event));
+        for event in events {
+            segment.push(event);
+        }
         let mut open = writer.unwrap_or_else(|| target.writer(segment.object(after, revision)));
         if is_last {
             open.write(segment.encoder.end(revision)).await?;
@@ -113,14 +119,15 @@ async fn upload_large(
     }
 }
 
-/// The events from an index on, and the index after them.
+/// Returns a page of the events of a revision from an index on, and the index after them.
 async fn page_of_revision(
     target: &Target,
     revision: Revision,
     index: u32,
 ) -> Result<(Vec<KeyEvent>, u32), ReadError> {
     let page = target.history(move |history| {
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         let keep = |event: KeyEvent| {
             bytes += event.bytes();
             events.push(event);
@@ -154,9 +161,9 @@ impl<'t> Segment<'t> {
         if self.known_leases.len() >= KNOWN_LEASES_MAX {
             self.known_leases.clear();
         }
-        if let Some(id) =
-            event.after.as_ref().and_then(|put| put.lease).filter(|id| self.known_leases.insert(*id))
-        {
+        let lease_id = event.after.as_ref().and_then(|put| put.lease);
+        if let Some(id) = lease_id.filter(|id| !self.known_leases.contains(id)) {
+            self.known_leases.insert(id);
             // A later write of the key may have ended an implicit lease already.
             let of_event =
                 || event.new_lease.as_deref().map(|terms| Lease::new(terms.clone(), event.time_ms, 0));
