@@ -28,16 +28,17 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// or wait for a future revision, until after a revocation.
 const RECHECK_AFTER: Duration = Duration::from_millis(50);
 
-/// Not `Debug`, which would print the token.
+/// The sender of a request. It does not implement `Debug`, which would print the token.
 #[derive(Clone)]
 pub struct Caller {
-    /// `None` in a cluster without security. Empty if the request has no token.
+    /// The token is `None` in a cluster without security, and empty if the request has none.
     token: Option<Rc<str>>,
     /// This is set only if the token is a JWT.
     jwt: Option<Arc<JwtVerifier>>,
-    /// As in etcd, an admin with an outdated JWT loses only its access to data. So it can ask for the revision that its next token needs.
+    /// Whether the JWT names another revision of the users and roles. As in etcd, an admin with such a token loses only its access to data,
+    /// so it can ask for the revision that its next token needs.
     is_outdated: bool,
-    /// Takes the place of a missing token.
+    /// The certificate of the connection, if it stands in for a missing token.
     certificate: Option<Rc<ShownCertificate>>,
     principal: Option<Principal>,
     dependence: OnceCell<Rc<Dependence>>,
@@ -46,7 +47,7 @@ pub struct Caller {
 /// The permissions that a long request of a user needs.
 struct Dependence {
     is_allowed: Box<dyn Fn(&Principal) -> bool>,
-    /// The user when it last had them. They are checked again only after a further loss.
+    /// The user as it was when it last had these permissions. They are checked again only after it has lost any further permission.
     checked: RefCell<Principal>,
 }
 
@@ -64,7 +65,7 @@ impl Dependence {
 }
 
 impl Caller {
-    /// Anybody, in a cluster without security.
+    /// Returns the caller of a cluster without security, who may do anything.
     pub const fn trusted() -> Self {
         Self {
             token: None,
@@ -76,7 +77,7 @@ impl Caller {
         }
     }
 
-    /// A client of a secure cluster, who is not identified yet.
+    /// Returns a client of a secure cluster, who is not identified yet.
     pub fn with_token(token: Option<&str>, jwt: Option<&Arc<JwtVerifier>>) -> Self {
         let token = token.unwrap_or_default();
         Self {
@@ -86,7 +87,7 @@ impl Caller {
         }
     }
 
-    /// A token wins over the certificate of the connection. `header` returns the value of the request's header with a name.
+    /// Uses the certificate of the connection if the request has no token. `header` returns the value of the request's header with a name.
     #[must_use]
     pub fn or_certificate<'a>(
         self,
@@ -97,7 +98,7 @@ impl Caller {
         Self { certificate: certificate.cloned(), ..self }
     }
 
-    /// The sender of a later request on the same stream, who must be identified again.
+    /// Returns the sender of a later request on the same stream, who must be identified again.
     pub fn again(&self) -> Self {
         Self {
             token: self.token.clone(),
@@ -111,17 +112,17 @@ impl Caller {
         self.token.is_none()
     }
 
-    /// Whether no rules of access apply to it, at least for now.
+    /// Returns whether no rules of access apply to the caller, at least for now.
     pub fn is_unchecked(&self) -> bool {
         self.is_trusted() || self.principal == Some(Principal::Anyone)
     }
 
-    /// Whether the cluster is secure, and the caller not identified.
+    /// Returns whether the cluster is secure and the caller is not identified.
     pub fn is_anonymous(&self) -> bool {
         !self.is_trusted() && self.principal.is_none()
     }
 
-    /// Whether it signs in with a certificate.
+    /// Returns whether the caller signs in with a certificate.
     pub fn has_certificate(&self) -> bool {
         self.certificate.is_some()
     }
@@ -130,7 +131,7 @@ impl Caller {
         self.jwt.is_some()
     }
 
-    /// The memory that its token takes.
+    /// Returns the memory that the caller's token takes.
     pub fn token_bytes(&self) -> usize {
         self.token.as_deref().map_or(0, str::len)
     }
@@ -143,7 +144,7 @@ impl Caller {
         matches!(self.principal, Some(Principal::User(_)))
     }
 
-    /// Who it is, for the audit log.
+    /// Returns the caller's name for the audit log.
     pub fn audit_name(&self) -> Option<String> {
         match (&self.principal, &self.certificate) {
             (None, certificate) => Some(format!("certificate {}", certificate.as_ref()?.name()?)),
@@ -175,7 +176,7 @@ impl Caller {
         Ok(())
     }
 
-    /// The handle for its writes, whose rights are decided again when they are applied.
+    /// Returns the handle for the caller's writes. Its rights are checked again when they are applied.
     pub fn writer<'w>(&self, worker: &'w WorkerHandle) -> Cow<'w, WorkerHandle> {
         let Some(principal) = &self.principal else { return Cow::Borrowed(worker) };
         Cow::Owned(worker.acting_for(principal, || self.certificate.as_ref()?.name()))
@@ -193,15 +194,15 @@ impl Caller {
     }
 
     pub fn may(&self, need: &Need<'_>) -> bool {
-        if self.is_outdated
-            && matches!(need, Need::ReadKey(_) | Need::ReadRange(_) | Need::WriteKey(_) | Need::WriteRange(_))
-        {
+        let needs_data =
+            matches!(need, Need::ReadKey(_) | Need::ReadRange(_) | Need::WriteKey(_) | Need::WriteRange(_));
+        if self.is_outdated && needs_data {
             return false;
         }
         self.is_trusted() || self.principal.as_ref().is_some_and(|principal| principal.allows(need))
     }
 
-    /// Every handler names its keys here, so this also notes them for the log of slow requests.
+    /// Checks that the caller has a permission. Every handler names its keys here, so this also notes them for the log of slow requests.
     pub fn check(&self, need: &Need<'_>) -> Result<(), Denied> {
         fairness::stopwatch::note_keys(need);
         match self.may(need) {
@@ -216,12 +217,12 @@ impl Caller {
         self.may(&Need::Operator) || self.may(&Need::ReadRange(keys))
     }
 
-    /// Whether all keys of the listing may be read. Anybody may read an empty range.
+    /// Checks that the caller may read all keys of a listing. Anybody may read an empty range.
     pub fn check_listing(&self, query: &ListQuery) -> Result<(), Denied> {
         query.ranges(None).iter().try_for_each(|bounds| self.check(&Need::ReadRange(bounds)))
     }
 
-    /// Returns the parts of a range that it may read, in ascending order. It is denied if there are none.
+    /// Returns the parts of a range that the caller may read, in ascending order. The caller is denied if there are none.
     pub fn readable_parts(&self, wanted: &KeyBounds) -> Result<Vec<KeyBounds>, Denied> {
         let Err(denied) = self.check(&Need::ReadRange(wanted)) else { return Ok(vec![wanted.clone()]) };
         let granted = self.principal().map(Principal::granted_reads).unwrap_or_default();
@@ -233,14 +234,17 @@ impl Caller {
         }
     }
 
-    /// A lease that belongs to the caller. Without an id it gets a random one.
+    /// Returns the terms of a lease that belongs to the caller. Without an id, the lease gets a random one.
     pub fn new_lease(&self, id: Option<LeaseId>, ttl: Ttl) -> LeaseTerms {
         let owner = self.principal().and_then(Principal::lease_owner);
         LeaseTerms { id: id.unwrap_or_else(LeaseId::random), ttl, owner }
     }
 
-    /// Lets a long request go on for as long as `is_allowed` holds, which it must now. Without this, the request ends when its user
-    /// loses any permission. It applies to later clones, too. The grants of tokens never change.
+    /// Lets a long request go on for as long as `is_allowed` holds, which it must at the time of the call. This also applies to later
+    /// clones.
+    ///
+    /// Without this call, the request ends when its user loses any permission. Only users are affected, because the grants of tokens never
+    /// change.
     pub fn depend_on(&self, is_allowed: impl Fn(&Principal) -> bool + 'static) {
         if let Some(user @ Principal::User(_)) = &self.principal {
             let checked = user.clone().into();
@@ -252,14 +256,15 @@ impl Caller {
         self.depend_on(move |user| user.allows(&Need::read(&keys)));
     }
 
-    /// Waiting for a lock writes a key with its prefix, and tells who holds it.
+    /// Lets a wait for a lock go on while the user may write and read its prefix. The wait writes a key there, and reveals who holds the
+    /// lock.
     pub fn depend_on_lock(&self, Lock(keys): Lock) {
         self.depend_on(move |user| {
             user.allows(&Need::WriteRange(&keys)) && user.allows(&Need::ReadRange(&keys))
         });
     }
 
-    /// For a request that needs a quorum, after [`TokenCheck::BestEffort`]: makes sure that the token was not revoked (ADR 16).
+    /// Makes sure that the token was not revoked (ADR 16). A request that needs a quorum calls this after [`TokenCheck::BestEffort`].
     pub async fn confirm(&self, worker: &WorkerHandle, deadline: Instant) -> Result<(), Denied> {
         if self.can_be_revoked() {
             self.check_continues(self.look_up(worker, TokenCheck::Strict, deadline).await?.as_ref())?;
@@ -267,10 +272,10 @@ impl Caller {
         Ok(())
     }
 
-    /// Called after a wait that the client controls.
+    /// Checks the token again after a wait that the client controls, unless the wait was short.
     pub async fn recheck_after_wait(&self, worker: &WorkerHandle, started: Instant) -> Result<(), Denied> {
         if self.can_be_revoked() && started.elapsed() >= RECHECK_AFTER {
-            // Boxed, so that the futures of all requests stay small.
+            // The future is boxed, so that those of all requests stay small.
             Box::pin(self.recheck(worker)).await?;
         }
         Ok(())
@@ -312,7 +317,7 @@ impl Caller {
         continues.then_some(()).ok_or(Denied::TokenEnded)
     }
 
-    /// `None` in a cluster without security.
+    /// Returns the principal that the token or the certificate stands for, or `None` in a cluster without security.
     async fn look_up(
         &self,
         worker: &WorkerHandle,
@@ -321,7 +326,7 @@ impl Caller {
     ) -> Result<Option<Principal>, Denied> {
         match self.token.as_deref() {
             None => Ok(None),
-            // Like etcd, it then ignores a token.
+            // While authentication is disabled, a token is ignored, as in etcd.
             _ if tokens::is_open(worker, check, deadline).await.map_err(Denied::Unchecked)? => {
                 Ok(Some(Principal::Anyone))
             }

@@ -1,4 +1,4 @@
-//! Why a caller is refused. Each port words it as its clients expect.
+//! Defines why a caller is refused. Each port words the reason as its clients expect.
 
 use vaultdb_kv::ReadError;
 
@@ -13,13 +13,13 @@ pub enum Denied {
     TokenEnded,
     /// In etcd mode, a user or role has changed since the revision that the JWT names.
     OutdatedJwt,
-    /// Renewing such a token would not help, so its holder gets this sentence, which names the limit.
+    /// The JWT is too large. Renewing it would not help, so its holder gets this sentence, which names the limit.
     OversizedJwt(String),
-    /// The request has no token, and its certificate stands for nobody. With a sentence that names the fix.
+    /// The request has no token, and its certificate stands for nobody. The sentence names the fix.
     Certificate(String),
     /// It is unknown whether the token is valid, so the request may be repeated.
     Unchecked(ReadError),
     RateExceeded(RateExceeded),
-    /// With the name of the missing grant.
+    /// The caller lacks the grant with this name.
     NoGrant(String),
 }

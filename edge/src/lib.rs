@@ -57,7 +57,7 @@ pub use socket::{limit_buffers, raise_backlog, Socket};
 pub use stop_signal::StopSignal;
 pub use tls::{accept_client, accept_tls, begins_with_tls};
 
-/// Exists once per node, so that a client gains nothing by using both ports.
+/// The limits and logs that both ports share. There is one for each node, so that a client gains nothing by using both ports.
 #[derive(Debug, Clone)]
 pub struct Edge {
     pub admission: Arc<Admission>,
@@ -73,7 +73,7 @@ pub struct Edge {
 
 impl Edge {
     /// # Errors
-    /// If the audit log cannot be used.
+    /// Fails if the audit log cannot be used.
     pub fn start(node_name: &str, options: &EdgeOptions) -> io::Result<Self> {
         Ok(Self {
             admission: Admission::new(options.requests_in_flight_max, options.body_bytes_in_flight_max)

@@ -1,5 +1,6 @@
-//! Certificates, and how nodes prove with them who they are. docs/design/security.md#adr-15-node-certificates says why they need no signing
-//! requests. The files `client_*` are about the certificates of clients (docs/design/security.md#adr-31-client-certificates).
+//! Creates and checks the certificates with which nodes prove who they are. docs/design/security.md#adr-15-node-certificates says why they
+//! need no signing requests. The files `client_*` are about the certificates of clients
+//! (docs/design/security.md#adr-31-client-certificates).
 
 mod authorities;
 mod authority;

@@ -12,7 +12,8 @@ use vaultdb_kv::users::USER_NAME_BYTES_MAX;
 use super::refusal::Refusal;
 use super::token::Token;
 
-/// A new token is used at once, and the issuer's clock may be ahead. An expiry gets no such time.
+/// A token may be used this long before its start, because it is used at once and the issuer's clock may be ahead. The expiry has no such
+/// margin.
 const CLOCK_SKEW_MS: u64 = 60_000;
 /// This character stands between an issuer's label and its subject. No label contains it.
 const LABEL_END: char = '#';
@@ -28,7 +29,7 @@ pub(super) enum Rules {
     Etcd,
 }
 
-/// What counts of a token. The times are Unix times.
+/// The claims of a token that matter here. The times are Unix times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Claims {
     pub(super) user: Arc<str>,
@@ -39,7 +40,7 @@ pub(super) struct Claims {
 }
 
 impl Rules {
-    /// Whether the token claims to be of this issuer.
+    /// Returns whether the token claims to be of this issuer.
     pub(super) fn apply_to(&self, token: &Token<'_>) -> bool {
         let Self::Native { issuer, .. } = self else { return true };
         token.claims.get("iss").is_some_and(|claimed| issuer.names.iter().any(|name| claimed == name))
@@ -53,7 +54,8 @@ impl Rules {
         }
     }
 
-    /// The token must have the name, the audience and a key of this issuer. The result does not depend on the time, so it can be cached.
+    /// Reads the claims of a token that has the name, the audience and a key of this issuer. The result does not depend on the time, so it
+    /// can be cached.
     pub(super) fn read(&self, token: &Token<'_>) -> Result<Claims, Refusal> {
         match self {
             Self::Etcd => Claims::of_etcd(&token.claims),
@@ -92,7 +94,7 @@ impl Claims {
         })
     }
 
-    /// etcd checks the times only if there are any. From release 3.6 on, it ignores `iat`.
+    /// Reads the claims as etcd does. It checks the times only if there are any, and from release 3.6 on it ignores `iat`.
     fn of_etcd(all: &Map<String, Value>) -> Result<Self, Refusal> {
         // etcd drops the fraction of a second.
         let time_ms = |claim| number(all, claim).map(|seconds| seconds.map(f64::trunc).map(to_ms));
@@ -124,7 +126,7 @@ fn number(all: &Map<String, Value>, claim: &str) -> Result<Option<f64>, Refusal>
     all.get(claim).map(|value| value.as_f64().ok_or_else(|| invalid(claim))).transpose()
 }
 
-/// The cast saturates.
+/// Converts seconds to milliseconds. The cast saturates.
 fn to_ms(seconds: f64) -> u64 {
     (seconds * 1_000.0) as u64
 }

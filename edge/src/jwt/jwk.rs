@@ -1,4 +1,4 @@
-//! Decodes a JSON Web Key (RFC 7517). Any spelling counts that leaves no doubt about the key and about its purpose.
+//! Decodes a JSON Web Key (RFC 7517). Any spelling is accepted that leaves no doubt about the key and about its purpose.
 
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
@@ -12,7 +12,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD);
 /// A SPIFFE bundle marks its keys for JWTs with the second use.
 const SIGNATURE_USES: [&str; 2] = ["sig", "jwt-svid"];
 
-/// The error says why the key cannot be used.
+/// Decodes one key. The error says why the key cannot be used.
 pub(super) fn decode(jwk: &Value) -> Result<Key, String> {
     check_purpose(jwk)?;
     let mut key = match required(jwk, "kty")? {
@@ -62,7 +62,7 @@ fn of_curve(jwk: &Value) -> Result<Key, String> {
     Key::of_point(curve, &point)
 }
 
-/// Both alphabets of base64 count, with or without padding.
+/// Decodes a field in base64. Both alphabets are accepted, with or without padding.
 fn bytes(jwk: &Value, field: &str) -> Result<Vec<u8>, String> {
     let text = required(jwk, field)?.trim_end_matches('=').replace('+', "-").replace('/', "_");
     BASE64.decode(text).map_err(|_| format!("its field {field} is not base64"))
@@ -72,7 +72,7 @@ fn required<'a>(jwk: &'a Value, field: &str) -> Result<&'a str, String> {
     optional(jwk, field)?.ok_or_else(|| format!("it has no field {field}"))
 }
 
-/// An empty field counts as missing.
+/// Returns a field that is a string. An empty field counts as missing.
 fn optional<'a>(jwk: &'a Value, field: &str) -> Result<Option<&'a str>, String> {
     match &jwk[field] {
         Value::Null => Ok(None),

@@ -98,7 +98,7 @@ impl Key {
         Ok(Self::new(Algorithm::RS256, Material::Rsa { for_pkcs1, for_pss }))
     }
 
-    /// The point is checked here, so that a key that could verify nothing does not count as usable.
+    /// Creates a key from a point on a curve. The point is checked here, so that a key that could verify nothing does not count as usable.
     pub(super) fn of_point(curve: Curve, point: &[u8]) -> Result<Self, String> {
         let (algorithm, is_valid) = match curve {
             Curve::Ed25519 if point.len() != ED25519_BYTES => {
@@ -160,13 +160,14 @@ impl Key {
     }
 }
 
-/// ring lacks this curve.
+/// Verifies a signature on the curve P-521, which ring lacks.
 fn verify_p521(point: &[u8], message: &[u8], signed: &[u8]) -> rsa::signature::Result<()> {
     let signature = p521::ecdsa::Signature::from_slice(signed)?;
     p521::ecdsa::VerifyingKey::from_sec1_bytes(point)?.verify(message, &signature)
 }
 
-/// As in etcd, the salt may have any length. ring accepts only that of the hash, but OpenSSL 3.0 signs with the longest one.
+/// Verifies an RSA-PSS signature. As in etcd, the salt may have any length. ring accepts only that of the hash, but OpenSSL 3.0 signs with
+/// the longest one.
 fn verify_pss<Hash: Digest + FixedOutputReset>(
     key: &rsa::PublicKey,
     message: &[u8],
@@ -176,7 +177,7 @@ fn verify_pss<Hash: Digest + FixedOutputReset>(
     pss::VerifyingKey::<Hash>::new_with_auto_salt_len(key.clone()).verify(message, &signature)
 }
 
-/// DER and some issuers put a zero before a number whose highest bit is set.
+/// Strips the leading zeros of a number. DER and some issuers put a zero before a number whose highest bit is set.
 pub(super) fn without_leading_zeros(number: &[u8]) -> &[u8] {
     &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }

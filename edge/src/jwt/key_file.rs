@@ -17,7 +17,7 @@ use super::key::{Key, MALFORMED};
 const FILE_BYTES_MAX: usize = 1 << 20;
 /// This limit includes the keys that are skipped, each of which takes a line in the log.
 const ENTRIES_MAX: usize = 4_096;
-/// A reason quotes fields of its key, and may appear in the health.
+/// The length limit for the reason why a key is skipped. A reason quotes fields of its key, and may appear in the health.
 const REASON_CHARS_MAX: usize = 256;
 
 /// Each key is decoded by itself, so that one of an unknown type does not spoil the others (RFC 7517, section 5).

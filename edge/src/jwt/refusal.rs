@@ -1,4 +1,4 @@
-//! Why a JWT is refused. The reasons go to the log, and not to the token's holder.
+//! Defines why a JWT is refused. The reasons go to the log, and not to the token's holder.
 
 use std::sync::Arc;
 

@@ -11,7 +11,8 @@ pub const JWT_BYTES_MAX: usize = 16 << 10;
 /// As in etcd, a part has no padding, and the unused bits of its last character are ignored.
 const BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// A JWT has three parts, and the first encodes `{` or white space. No token or session of VaultDB begins with these letters.
+/// Returns whether a token looks like a JWT: it has three parts, and the first encodes `{` or white space. No token or session of VaultDB
+/// begins with these letters.
 pub(crate) fn has_jwt_form(token: &str) -> bool {
     token.starts_with(['e', 'C', 'D', 'I']) && token.matches('.').count() == 2
 }
@@ -26,7 +27,7 @@ pub(super) struct Token<'a> {
 }
 
 impl<'a> Token<'a> {
-    /// Of the header, only `alg` must be valid, because etcd reads no other field.
+    /// Splits and decodes a token. In the header, only `alg` must be valid, because etcd reads no other field.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (message, signature) = text.rsplit_once('.')?;
         let (header, claims) = message.split_once('.')?;
@@ -44,7 +45,7 @@ impl<'a> Token<'a> {
         self.header.get("kid")?.as_str()
     }
 
-    /// Whether the header demands more than this code does. The extension `b64` demands nothing if it is true (RFC 7797).
+    /// Returns whether the header demands more than this code does. The extension `b64` demands nothing if it is true (RFC 7797).
     pub(super) fn needs_extension(&self) -> bool {
         let has_plain_claims = self.header.get("b64").is_some_and(|is_encoded| *is_encoded != true);
         let critical = self.header.get("crit").filter(|names| !names.is_null());

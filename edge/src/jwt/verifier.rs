@@ -27,7 +27,7 @@ use super::token::{Token, JWT_BYTES_MAX};
 use super::watched_file::WatchedFile;
 use crate::denied::Denied;
 
-/// A result takes up to 300 bytes.
+/// The limit for cached results. A result takes up to 300 bytes.
 const RESULTS_MAX: NonZeroUsize = NonZeroUsize::new(16_384).expect("not zero");
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -54,18 +54,20 @@ impl fmt::Debug for JwtVerifier {
 }
 
 impl JwtVerifier {
-    /// For a native cluster. The files are read again for as long as the result is in use.
+    /// Creates the verifier of a native cluster. The files are read again for as long as the verifier is in use.
     ///
-    /// A member, which has run before, does without the keys of a bad file: its cluster may need it for a quorum.
+    /// A node that is a member already starts without the keys of a bad file, because its cluster may need it for a quorum.
     ///
     /// # Errors
-    /// If the node is no member yet, and a file cannot be used.
+    /// Fails if the node is not a member yet, and a file cannot be used.
     pub fn open(issuers: &[JwtIssuer], is_member: bool) -> Result<Arc<Self>, String> {
         let files: Vec<_> = issuers.iter().map(|issuer| WatchedFile::open(&issuer.keys)).collect();
         if let Some(flaw) = files.iter().find_map(WatchedFile::flaw).filter(|_| !is_member) {
             return Err(flaw);
         }
-        files.iter().filter_map(WatchedFile::concern).for_each(|concern| log::warn!("{concern}"));
+        for concern in files.iter().filter_map(WatchedFile::concern) {
+            log::warn!("{concern}");
+        }
 
         let labels: Vec<_> = issuers.iter().filter_map(|issuer| issuer.label.clone()).collect();
         let rules =
@@ -78,10 +80,10 @@ impl JwtVerifier {
         started.map(|_| verifier).map_err(|error| format!("cannot start a thread: {error}"))
     }
 
-    /// For etcd mode. As in etcd, the first key of the file counts, and is read only once.
+    /// Creates the verifier for etcd mode. As in etcd, only the first key of the file is used, and it is read only once.
     ///
     /// # Errors
-    /// If the method or the key cannot be used.
+    /// Fails if the method or the key cannot be used.
     pub fn of_etcd(EtcdKey { method, public, private }: EtcdKey<'_>) -> Result<Arc<Self>, String> {
         let algorithm =
             Algorithm::named(method).ok_or_else(|| format!("the sign-method {method:?} is not supported"))?;
@@ -107,7 +109,7 @@ impl JwtVerifier {
         Arc::new(Self { rules, current: TrustedKeys::new(keys).into(), concerns: watch::Sender::default() })
     }
 
-    /// The channel has a sentence for each key file that cannot be used.
+    /// Returns a channel that has a sentence for each key file that cannot be used.
     pub fn concerns(&self) -> watch::Receiver<Vec<String>> {
         self.concerns.subscribe()
     }
@@ -134,7 +136,7 @@ impl JwtVerifier {
         }
     }
 
-    /// Whether a token of etcd names another revision of the users than the current one.
+    /// Returns whether a token of etcd names another revision of the users than the current one.
     ///
     /// etcd refuses reads with a future revision, but not writes. Such a token would outlive later changes, so here it can do neither.
     pub(crate) fn is_outdated(&self, token: &str, worker: &WorkerHandle) -> bool {
@@ -146,11 +148,15 @@ impl JwtVerifier {
         let trusted = self.current.read().clone();
         let hash = token_hash(token);
         let known = trusted.results.lock().get(&hash).cloned();
-        let claims = known.unwrap_or_else(|| {
-            let result = trusted.decode(token, &self.rules);
-            trusted.results.lock().put(hash, result.clone());
-            result
-        })?;
+        let result = match known {
+            Some(result) => result,
+            None => {
+                let result = trusted.decode(token, &self.rules);
+                trusted.results.lock().put(hash, result.clone());
+                result
+            }
+        };
+        let claims = result?;
         claims.check_time(now_ms).map(|()| claims)
     }
 

@@ -1,4 +1,4 @@
-//! The keys of one issuer, which follow its file.
+//! Keeps the keys of one issuer equal to those in its file.
 //!
 //! Invariant: a file that cannot be used changes no key, and is reported for as long as it stays so.
 
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::key::Key;
 use super::key_file;
 
-/// A token without a key ID may be tried with every usable key.
+/// The limit for usable keys. A token without a key ID may be tried with every one of them.
 const KEYS_MAX: usize = 32;
 
 pub(super) struct WatchedFile {
@@ -28,7 +28,7 @@ impl WatchedFile {
         file
     }
 
-    /// Returns whether the content has changed. The file may be missing or incomplete while it is replaced.
+    /// Reads the file again, and returns whether its content has changed. The file may be missing or incomplete while it is replaced.
     pub(super) fn reload(&mut self) -> bool {
         let content = key_file::read(&self.path);
         if content == self.content {
@@ -69,7 +69,8 @@ impl WatchedFile {
     }
 }
 
-/// Logs the keys that it skips. A file that has only such keys is an error, so that a mistake in it locks nobody out.
+/// Returns the usable keys, and logs those that it skips. A file that has only unusable keys is an error, so that a mistake in it locks
+/// nobody out.
 fn usable_keys(path: &Path, content: &[u8]) -> Result<Vec<Key>, String> {
     let mut keys = Vec::new();
     let mut first_skipped = None;
