@@ -15,6 +15,7 @@ mod file_lengths;
 mod links;
 mod source_graph;
 mod tree;
+mod walks;
 
 /// Longest function that passes without being listed.
 const FUNCTION_LINES_MAX: usize = 60;
