@@ -22,12 +22,12 @@ use crate::security::was_started;
 #[derive(Debug, Clone)]
 pub struct EtcdSetup {
     pub member: EtcdMember,
-    /// Where the Raft port listens.
+    /// The Raft port listens at these addresses.
     pub peer_addresses: Vec<String>,
     pub peer_certificate: Option<PeerCertificate>,
-    /// For clients and for metrics, each with its address.
+    /// The ports for clients and for metrics, by their addresses.
     pub ports: BTreeMap<String, Port>,
-    /// The HTTP port has the TLS of this one, if it is opened.
+    /// The HTTP port uses the TLS settings of this port, if it is opened.
     pub http_port: Port,
     pub client_certificates: Option<CertificateRules>,
     pub limits: FlagLimits,
@@ -39,7 +39,7 @@ pub struct EtcdSetup {
     pub layout: Layout,
     pub foreign: Option<EtcdDataDir>,
     pub forces_new_cluster: bool,
-    /// Keeps etcd from starting until the takeover is committed.
+    /// The lock on this database keeps etcd from starting until the takeover is committed.
     pub locked_database: Arc<Mutex<Option<Database>>>,
 }
 
@@ -54,7 +54,7 @@ pub struct TokenRules {
 }
 
 impl EtcdSetup {
-    /// Called once the takeover, if there is one, is committed.
+    /// Makes sure that etcd cannot start in the directory again. If there is a takeover, it must be committed by now.
     ///
     /// # Errors
     /// If etcd could still start in the directory.
@@ -70,7 +70,8 @@ impl EtcdSetup {
     }
 }
 
-/// For a node that does not run in etcd mode. Earlier releases have started beside etcd's files, and such a node keeps its own data.
+/// Checks the directory of a node that does not run in etcd mode. Earlier releases have started beside etcd's files, and such a node
+/// keeps its own data.
 ///
 /// # Errors
 /// If the node would start without the keys that are in the directory.

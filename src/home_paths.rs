@@ -54,7 +54,7 @@ fn resolve_in(working_dir: &Path, config: &mut Config, home: Option<&OsStr>) -> 
     Ok(())
 }
 
-/// What cannot be examined counts as in use: the node then fails, and does not start empty in another place.
+/// A path that cannot be examined counts as in use. The node then fails, and does not start empty in another place.
 fn is_in_use(path: &Path) -> bool {
     match path.read_dir() {
         Ok(mut entries) => entries.next().is_some(),

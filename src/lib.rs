@@ -61,12 +61,12 @@ pub fn run() {
         }
         command.run()
     });
-    // Before the reason of a failure as well, for which a full queue has no room.
+    // The queue is drained first, because a full one would have no room for the reason of a failure.
     stderr_queue::drain();
     let code = result.map_or_else(|failure| failure.report(), |()| 0);
     stderr_queue::drain();
-    // Without exit handlers: a thread may still wait for a disk that hangs, and RocksDB's handlers abort the
-    // process if one uses it.
     let _ = std::io::stdout().flush();
+    // The process skips its exit handlers. A thread may still wait for a disk that hangs, and RocksDB's handlers abort the process
+    // if a thread still uses RocksDB.
     signal_hook::low_level::exit(code);
 }

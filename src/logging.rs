@@ -13,7 +13,7 @@ use crate::escape::escape_text;
 use crate::repeated_logs::{RepeatedLogs, AUDIT};
 use crate::stderr_queue::{self, QueuedStderr};
 
-/// Libraries that log each heartbeat or vote request that a peer misses, each invalid HTTP request, or each retry. openraft also
+/// These libraries log each heartbeat or vote request that a peer misses, each invalid HTTP request, or each retry. openraft also
 /// logs an error for each request that is in progress when it stops; the node itself says why it stops.
 const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::core::heartbeat=error,openraft::core::raft_core=error,openraft::raft::raft_inner=off,tracing::span=warn,actix_http=off,actix_server=warn,object_store=warn";
 
@@ -43,13 +43,14 @@ pub fn start_logging(filter: &str) {
     vaultdb_consensus::forward_library_logs();
 }
 
-/// The usual format of env_logger. A log without colors has a plain `level_style`.
+/// Formats a line as env_logger usually does. A log without colors has a plain `level_style`.
 fn format_line(time: Timestamp, level_style: Style, record: &log::Record<'_>) -> String {
     let dim = if level_style.is_plain() { Style::new() } else { AnsiColor::BrightBlack.on_default() };
     // Lines quote what others have sent, such as the address of a member that an earlier release admitted unchecked.
     // Further lines are indented, so that none of them passes for an entry of its own.
     let text = escape_text(&as_given(record.args())).replace('\n', "\n    ");
-    let (level, target) = (record.level(), record.target());
+    let level = record.level();
+    let target = record.target();
     format!("{dim}[{dim:#}{time:.3} {level_style}{level:<5}{level_style:#} {target}{dim}]{dim:#} {text}\n")
 }
 

@@ -40,10 +40,10 @@ use crate::servers::{HttpTask, Listeners, Servers};
 use crate::service_manager::report_ready;
 use crate::stderr_queue;
 
-/// Longest shutdown.
+/// A shutdown may take this long, so that the process ends within 10 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
-/// A removed node may still have to answer the request that has removed it.
-const REMOVED_ANSWER_TIME: Duration = Duration::from_millis(200);
+/// A removed node may still have to respond to the request that has removed it.
+const REMOVED_RESPONSE_TIME: Duration = Duration::from_millis(200);
 
 /// Runs until a signal or a failure. The process must end then: the data directory stays locked.
 pub fn run(restorer: Option<Arc<dyn Restorer>>, config: Config) -> Result<(), Failure> {
@@ -54,7 +54,7 @@ pub fn run(restorer: Option<Arc<dyn Restorer>>, config: Config) -> Result<(), Fa
     run_prepared(restorer, config, None)
 }
 
-/// From here on, the process has a log.
+/// Sets up the process for a node. It has a log afterwards.
 pub fn prepare_process(config: &Config) -> Result<(), Failure> {
     exit_with_parent()?;
     start_logging(&config.log);
@@ -69,7 +69,7 @@ pub fn prepare_process(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The rest of [`run`], after [`prepare_process`].
+/// Does the rest of [`run`], after [`prepare_process`].
 pub fn run_prepared(
     restorer: Option<Arc<dyn Restorer>>,
     mut config: Config,
@@ -88,13 +88,15 @@ pub fn run_prepared(
         NodeMode::Native => Mode::of(&config, store_options(shares), log_options(&config, shares))?,
     };
     let listeners = Listeners::bind(&config, etcd)?;
-    shares.socket_buffer_bytes.into_iter().for_each(|bytes| listeners.limit_buffers(bytes));
+    if let Some(bytes) = shares.socket_buffer_bytes {
+        listeners.limit_buffers(bytes);
+    }
     let setup = NodeSetup { config: &config, memory: &memory, security: None, etcd };
     let mut serving = Box::pin(serve(setup, mode, settings, restorer, listeners));
     let result = runtime.block_on(async {
         tokio::select! {
             result = &mut serving => result,
-            // Without an orderly stop, which would write to the successor if the path is not pinned.
+            // The node skips the orderly stop. If the path is not pinned, that would write to the directory that now has the name.
             Some(moved) = OptionFuture::from(lock.as_ref().map(DataDirLock::moved)) => Err(moved.into()),
         }
     });
@@ -136,7 +138,7 @@ async fn serve(
     let notices = options.start_notice.clone();
     let system = System::start(setup.info(), options);
     rt::spawn(backup.start(system.handle()));
-    // Answers requests while the node waits for others, so that it can be examined.
+    // The servers start before the boot, so that a node that waits for others can be examined.
     let (servers, server) = Servers::start(setup, http, etcd, &system.handle())?;
     let mut ended = pin!(ended(&system, server, signalled));
 
@@ -156,7 +158,8 @@ async fn serve(
         failure = failure_of(&consensus, config) => Err(failure),
         outcome = ended => outcome.map(|()| false),
     };
-    if stop(starts_over, &servers, &system, Some(&consensus)).await? {
+    let starts_over = stop(starts_over, &servers, &system, Some(&consensus)).await?;
+    if starts_over {
         abandon_cluster(&consensus)?;
         return Err(start_again());
     }
@@ -237,7 +240,7 @@ async fn announce_ready(consensus: Consensus, node: NodeHandle, config: Config, 
     rt::spawn(node.clone().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()));
     wait_for_leader(&consensus).await;
     node.wait_started().await;
-    if let Some(security) = security.as_ref().filter(|security| security.is_founder) {
+    if let Some(security) = security.as_ref().filter(|security| security.has_new_secret) {
         print_first_steps(&config, security).await;
     }
     let scheme = if security.is_some() { "https" } else { "http" };
@@ -272,7 +275,7 @@ async fn ended(
     }
 }
 
-/// Returns the outcome, or that the node did not stop in time.
+/// Stops the parts of the node. Returns `outcome`, or a failure if they do not stop in time.
 async fn stop<T>(
     outcome: Result<T, Failure>,
     servers: &Servers,
@@ -290,9 +293,9 @@ async fn stop<T>(
     let is_removed = matches!(outcome, Err(Failure::Removed { .. }));
     let stop = async {
         if is_removed {
-            sleep(REMOVED_ANSWER_TIME).await;
+            sleep(REMOVED_RESPONSE_TIME).await;
         }
-        // First the requests in flight, which still need consensus. On a removed node, they would only wait for their deadlines.
+        // The requests in flight end first, because they need consensus. On a removed node, they would only wait for their deadlines.
         servers.stop(!is_removed).await;
         system.shutdown().await;
         if let Some(consensus) = consensus {
@@ -317,7 +320,7 @@ fn start_again() -> Failure {
     Failure::Fatal(format!("this node must be started again, and cannot do that itself: {error}"))
 }
 
-/// The path as it was started, because the process is named after it. That may be a link with the name `etcd`.
+/// Returns the path by which the program was started, because the process is named after it. That may be a link with the name `etcd`.
 #[cfg(target_os = "linux")]
 fn program() -> io::Result<PathBuf> {
     let started = rustix::param::linux_execfn().to_str();

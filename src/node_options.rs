@@ -1,4 +1,4 @@
-//! From the configuration to the options of each crate.
+//! Derives from the configuration the options of each crate.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ const INMEM_HISTORY_BYTES_MAX: u64 = 32 << 20;
 pub struct NodeSetup<'a> {
     pub config: &'a Config,
     pub memory: &'a Memory,
-    /// `None` without a cluster secret.
+    /// This is `None` without a cluster secret.
     pub security: Option<&'a Security>,
-    /// What etcd's flags add to the configuration. `None` unless `config.mode` is etcd mode.
+    /// What etcd's flags add to the configuration. This is `None` unless `config.mode` is etcd mode.
     pub etcd: Option<&'a EtcdSetup>,
 }
 
@@ -191,7 +191,7 @@ impl NodeSetup<'_> {
     }
 }
 
-/// The addresses that other nodes dial.
+/// Returns the addresses that other nodes dial.
 pub fn member_addr(config: &Config) -> MemberAddr {
     MemberAddr { raft: config.advertise_raddr.clone(), http: config.advertise_haddr.clone() }
 }

@@ -39,12 +39,12 @@ const LOCKS: &str = "/v1/locks";
 const MEMBERS: &str = "/v1/members";
 const TOKENS: &str = "/v1/tokens";
 const WATCH: &str = "/v1/watch";
-/// Half the time for which a cluster remembers an idempotency key.
+/// This is half the time for which a cluster remembers an idempotency key.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// To each node.
+/// The client keeps this many idle connections to each node.
 const IDLE_CONNECTIONS_MAX: usize = 128;
-/// The largest page, if JSON writes each byte as `\u0000`.
+/// The largest page has this size if JSON writes each byte as `\u0000`.
 const BODY_BYTES_MAX: usize = 6 * (LIST_BYTES_MAX + VALUE_BYTES_MAX_MAX);
 
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ pub struct Options {
     pub credentials: Credentials,
     /// For how long a request is retried, at most 5 minutes. One attempt gets a third of it.
     pub timeout: Duration,
-    /// Of reads. `None` is the node's default.
+    /// The consistency level of reads. `None` is the node's default.
     pub consistency: Option<Consistency>,
 }
 
@@ -117,7 +117,7 @@ impl Cluster {
         Ok(Self { nodes: Failover::new(client, endpoints, timeout), revision: None, consistency })
     }
 
-    /// A client that signs in as a user with its first request, and again whenever its session has ended.
+    /// Returns a client that signs in as a user with its first request, and again whenever its session has ended.
     #[must_use]
     pub fn with_password(self, name: &str, password: &str) -> Self {
         Self {
@@ -133,19 +133,19 @@ impl Cluster {
         Self { nodes: self.nodes.with_login(source), ..self }
     }
 
-    /// A client that reads its token from a file, and again whenever the cluster refuses it. Once a token has worked, a request
+    /// Returns a client that reads its token from a file, and again whenever the cluster refuses it. Once a token has worked, a request
     /// waits up to its timeout for the file to be renewed.
     #[must_use]
     pub fn with_token_file(self, path: impl Into<PathBuf>) -> Self {
         Self { nodes: self.nodes.with_login(TokenSource::File(path.into())), ..self }
     }
 
-    /// A client whose `get`, listings and searches read the state at a revision. `None` is the current state.
+    /// Returns a client whose `get`, listings and searches read the state at a revision. `None` is the current state.
     pub fn at(&self, revision: impl Into<Option<Revision>>) -> Self {
         Self { revision: revision.into(), ..self.clone() }
     }
 
-    /// `None` if the key does not exist.
+    /// Returns `None` if the key does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>, RequestError> {
         let request =
             self.with_consistency(Request::named(Method::GET, KEYS, key.as_ref()).at(self.revision));
@@ -182,7 +182,7 @@ impl Cluster {
         Ok(self.nodes.write::<Written>(Request::post("/key", &pairs)).await?.revision)
     }
 
-    /// Also succeeds if the key does not exist.
+    /// Deletes a key. It also succeeds if the key does not exist.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Deleted, WriteError> {
         self.delete_if(key, Condition::Always).await
     }
@@ -246,7 +246,7 @@ impl Cluster {
         Copying::begin(&self.nodes, CopyKind::Move, [source.as_ref(), target.as_ref()], options).await
     }
 
-    /// The keys that begin with `prefix` and differ between two states. Without `to`, that is the current one.
+    /// Lists the keys that begin with `prefix` and differ between two states. Without `to`, the second state is the current one.
     pub async fn diff(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -267,7 +267,7 @@ impl Cluster {
         Undo::new(&self.nodes, request.query("prefix", prefix))
     }
 
-    /// The latest versions of a key before a revision: at most `limit`, which is up to 1,000.
+    /// Returns the latest versions of a key before a revision. `limit` is their maximum number, and may be up to 1,000.
     pub async fn history(
         &self,
         key: impl AsRef<[u8]>,
@@ -295,13 +295,13 @@ impl Cluster {
         self.nodes.read_json(request).await
     }
 
-    /// The revisions that have changed keys with this prefix, newest first.
+    /// Lists the revisions that have changed keys with this prefix, newest first.
     pub fn log(&self, prefix: impl AsRef<[u8]>) -> ChangeLog {
         let request = self.with_consistency(Request::new(Method::GET, "/v1/log").query("prefix", prefix));
         ChangeLog { nodes: self.nodes.clone(), next: Some(request) }
     }
 
-    /// What the keys with a prefix take up, for each next part of their paths.
+    /// Returns the space that the keys with a prefix use, grouped by the next part of their paths.
     pub async fn usage(&self, query: &UsageQuery) -> Result<Usage, RequestError> {
         self.nodes.read_json(self.with_consistency(query.request())).await
     }
@@ -312,29 +312,29 @@ impl Cluster {
         self.nodes.write_idempotent(Request::json(Method::POST, "/v1/compact", body)).await
     }
 
-    /// The keys that begin with `prefix`, with their values.
+    /// Lists the keys that begin with `prefix`, with their values.
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
         self.begin_listing(list_request(prefix.as_ref())).await
     }
 
-    /// The keys that begin with `prefix`, without values.
+    /// Lists the keys that begin with `prefix`, without values.
     pub async fn list_keys(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
         self.begin_listing(list_request(prefix.as_ref()).query("keys_only", "true")).await
     }
 
-    /// The smallest key that begins with `prefix`.
+    /// Returns the smallest key that begins with `prefix`.
     pub async fn first_key(&self, prefix: impl AsRef<[u8]>) -> Result<Option<Bytes>, RequestError> {
         read_first_key(&self.nodes, self.with_consistency(list_request(prefix.as_ref())).at(self.revision))
             .await
     }
 
-    /// The largest key that begins with `prefix`.
+    /// Returns the largest key that begins with `prefix`.
     pub async fn last_key(&self, prefix: impl AsRef<[u8]>) -> Result<Option<Bytes>, RequestError> {
         let request = list_request(prefix.as_ref()).query("reverse", "true");
         read_first_key(&self.nodes, self.with_consistency(request).at(self.revision)).await
     }
 
-    /// One level below `prefix`, without values. The keys with a further separator are replaced by their folders.
+    /// Lists one level below `prefix`, without values. The keys with a further separator are replaced by their folders.
     pub async fn list_folder(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -344,7 +344,7 @@ impl Cluster {
         self.begin_listing(request.query("separator", separator)).await
     }
 
-    /// The keys that begin with `prefix` and have a text in their names or values. A page may be empty although more follow.
+    /// Lists the keys that begin with `prefix` and have a text in their names or values. A page may be empty although more follow.
     pub async fn search(
         &self,
         text: impl AsRef<[u8]>,
@@ -355,7 +355,7 @@ impl Cluster {
         self.begin_listing(request.query("text", text).query("prefix", prefix)).await
     }
 
-    /// The changes of the keys that begin with `prefix`.
+    /// Watches the changes of the keys that begin with `prefix`.
     pub async fn watch(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -364,7 +364,7 @@ impl Cluster {
         Watch::begin(&self.nodes, Request::new(Method::GET, WATCH).query("prefix", prefix), options).await
     }
 
-    /// The changes of one key.
+    /// Watches the changes of one key.
     pub async fn watch_key(
         &self,
         key: impl AsRef<[u8]>,
@@ -379,7 +379,7 @@ impl Cluster {
         self.nodes.write(Request::post(LEASES, &json!({ field: ttl }))).await
     }
 
-    /// Renews a lease once. `None` if it has ended.
+    /// Renews a lease once. Returns `None` if it has ended.
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<Option<Lease>, RequestError> {
         match self.nodes.read(Request::new(Method::POST, format!("{LEASES}/{lease}/keepalive")), json).await {
             Ok(served) => Ok(Some(served.answer)),
@@ -388,19 +388,20 @@ impl Cluster {
         }
     }
 
-    /// Deletes the keys of a lease and releases its locks. Also succeeds if it has ended.
+    /// Deletes the keys of a lease and releases its locks. It also succeeds if the lease has ended.
     pub async fn revoke_lease(&self, lease: LeaseId) -> Result<(), WriteError> {
         let request = Request::new(Method::DELETE, format!("{LEASES}/{lease}"));
         none_if("lease_not_found", self.nodes.write_idempotent::<IgnoredAny>(request).await).map(drop)
     }
 
-    /// `GET /v1/leases`: the page after a lease, as a type with the fields that you need.
+    /// Returns the page of `GET /v1/leases` that follows a lease, as a type with the fields that you need.
     pub async fn leases<T: DeserializeOwned>(&self, after: Option<LeaseId>) -> Result<T, RequestError> {
         let path = after.map_or(LEASES.to_owned(), |lease| format!("{LEASES}?after={lease}"));
         self.nodes.read_json(Request::new(Method::GET, path)).await
     }
 
-    /// `GET /v1/leases/{id}`, likewise. Fails with the code `lease_not_found` if it has ended.
+    /// Returns `GET /v1/leases/{id}` as a type with the fields that you need. The error has the code `lease_not_found` if the lease
+    /// has ended.
     pub async fn lease<T: DeserializeOwned>(&self, lease: LeaseId) -> Result<T, RequestError> {
         self.nodes.read_json(Request::new(Method::GET, format!("{LEASES}/{lease}"))).await
     }
@@ -418,10 +419,10 @@ impl Cluster {
         self.nodes.write(condition.apply(request.query(field, expiry))).await
     }
 
-    /// `None` if the lock is still taken after `wait`, or after a minute if that is shorter; or if the lease ends
-    /// meanwhile. Others can read `holder`.
+    /// Takes a lock. Returns `None` if it is still taken after `wait`, or if the lease ends meanwhile. The wait lasts at most a minute.
+    /// Other clients can read `holder`.
     ///
-    /// An attempt whose answer was lost can hold the lock until its lease ends.
+    /// An attempt whose response was lost can hold the lock until its lease ends.
     pub async fn lock(
         &self,
         name: impl AsRef<[u8]>,
@@ -442,23 +443,23 @@ impl Cluster {
         Ok(state.holder)
     }
 
-    /// Keeps the lease. Also succeeds if it does not hold the lock.
+    /// Releases a lock, and keeps its lease. It also succeeds if the lease does not hold the lock.
     pub async fn unlock(&self, name: impl AsRef<[u8]>, lease: LeaseId) -> Result<(), WriteError> {
         let request = Request::named(Method::DELETE, LOCKS, name.as_ref()).query("lease", lease.to_string());
         self.nodes.write_idempotent::<IgnoredAny>(request).await.map(drop)
     }
 
-    /// `GET /status` of the first node that answers, as a [`crate::Status`] or a type with the fields that you need.
+    /// Returns `GET /status` of the first node that responds, as a [`crate::Status`] or a type with the fields that you need.
     pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
         self.nodes.read_json(Request::new(Method::GET, STATUS_PATH)).await
     }
 
-    /// Is not repeated after an unknown outcome: a new member may have the name by then.
+    /// Removes a member. The request is not repeated after an unknown outcome, because a new member may have the name by then.
     pub async fn remove_member<T: DeserializeOwned>(&self, name: &str) -> Result<T, WriteError> {
         self.nodes.write_once(Request::named(Method::DELETE, MEMBERS, name.as_bytes())).await
     }
 
-    /// Makes a learner a voter. Also succeeds if it is one.
+    /// Makes a learner a voter. It also succeeds if the member is a voter already.
     pub async fn promote_member<T: DeserializeOwned>(&self, name: &str) -> Result<T, WriteError> {
         let path = Request::named(Method::POST, MEMBERS, name.as_bytes()).path + "/promote";
         self.nodes.write_idempotent(Request::new(Method::POST, path)).await
@@ -484,7 +485,7 @@ impl Cluster {
         Quotas { nodes: self.nodes.clone(), listing: self.with_consistency(Quotas::listing()) }
     }
 
-    /// The busiest callers of all nodes, and those that were delayed or refused.
+    /// Returns the busiest callers of all nodes, and those that were delayed or refused.
     pub async fn top(&self) -> Result<BusiestCallers, RequestError> {
         Ok(self.reports().await?.add_up())
     }

@@ -16,7 +16,7 @@ use crate::request::Request;
 /// Only a search can lose its view this often without finding a key.
 const RESUMES_WITHOUT_PROGRESS_MAX: usize = 10;
 
-/// Keys in byte order, all as of one revision.
+/// A listing returns keys in byte order, all as of one revision.
 #[derive(Debug)]
 pub struct Listing {
     nodes: Failover,
@@ -29,6 +29,7 @@ pub struct Listing {
     endpoint: usize,
     /// The last key or folder that was returned.
     last: Bytes,
+    /// How often the listing was resumed since it last returned a key.
     resumes: usize,
 }
 
@@ -65,7 +66,7 @@ impl Listing {
         self.revision
     }
 
-    /// `None` after the last page.
+    /// Returns `None` after the last page.
     ///
     /// # Errors
     /// With the code `compacted`, the revision is no longer in the history: begin a new listing. Otherwise another call tries again.
@@ -78,7 +79,8 @@ impl Listing {
         // A listing that was resumed begins with the last key.
         items.retain(|item| item.key > self.last);
         if let Some(last) = items.last() {
-            (self.last, self.resumes) = (last.key.clone(), 0);
+            self.last = last.key.clone();
+            self.resumes = 0;
         }
         Ok(Some(items))
     }

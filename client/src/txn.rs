@@ -1,4 +1,4 @@
-//! Transactions and their answers, as `POST /v1/txn` has them.
+//! Transactions and their responses, in the JSON form of `POST /v1/txn`.
 
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
@@ -34,7 +34,7 @@ impl Keys {
     }
 }
 
-/// Must hold for each of the keys. If there is none, a value never matches, and numbers are compared with 0.
+/// A comparison must hold for each of its keys. If there is none, a value never matches, and numbers are compared with 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare(Object);
 
@@ -113,7 +113,7 @@ impl Operation {
     }
 }
 
-/// The node checks the fields.
+/// A JSON object of a request. The client does not check its fields, because the node does.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Object(Map<String, Value>);
 
@@ -124,7 +124,7 @@ impl Object {
     }
 
     fn with_bytes(self, name: &str, bytes: &[u8]) -> Self {
-        // JSON writes such a byte as six, which could exceed the limit of a request.
+        // JSON writes a control character as six bytes, which could exceed the limit of a request.
         if bytes.iter().any(|byte| *byte < b' ' && !byte.is_ascii_whitespace()) {
             return self.with(&format!("{name}_base64"), STANDARD.encode(bytes));
         }
@@ -137,9 +137,9 @@ impl Object {
 pub struct TxnResponse {
     /// Whether all comparisons held.
     pub succeeded: bool,
-    /// Of the state after the transaction.
+    /// The revision of the state after the transaction.
     pub revision: Revision,
-    /// One for each operation of the branch that ran.
+    /// Each operation of the branch that ran has one result.
     pub results: Vec<OpResult>,
 }
 
@@ -148,7 +148,7 @@ pub struct TxnResponse {
 pub enum OpResult {
     Get {
         items: Vec<Entry>,
-        /// Includes the keys that a limit left out.
+        /// The count includes the keys that a limit left out.
         count: u64,
     },
     Delete {
@@ -158,7 +158,7 @@ pub enum OpResult {
         succeeded: bool,
         results: Vec<OpResult>,
     },
-    // Last, because every object matches it.
+    // This variant must be the last one, because every object matches it.
     Set {},
 }
 
@@ -179,18 +179,18 @@ pub enum OpReport {
     Delete { deleted: u64 },
     Incr { value: i64 },
     Txn { succeeded: bool, results: Vec<OpReport> },
-    // It is the last one, because every object matches it.
+    // This variant must be the last one, because every object matches it.
     Set {},
 }
 
-/// The answer to `POST /v1/incr/{key}`.
+/// The response to `POST /v1/incr/{key}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counted {
     pub value: i64,
     pub revision: Revision,
 }
 
-/// The answer to `DELETE /v1/kv?prefix=`.
+/// The response to `DELETE /v1/kv?prefix=`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedKeys {
     pub deleted: u64,

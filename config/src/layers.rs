@@ -1,4 +1,4 @@
-//! Combines the layers: flags override the environment, that overrides the file, that overrides the defaults.
+//! Combines the layers: flags override the environment, which overrides the file, which overrides the defaults.
 //!
 //! Every value is checked, even if a higher layer overrides it. Otherwise a mistake in a file would only show when
 //! the flag is removed.
@@ -14,17 +14,17 @@ use crate::schema::{Config, SETTINGS};
 use crate::validate::validate;
 
 pub(crate) const ENV_PREFIX: &str = "VAULTDB_";
-/// The path of the file, which the command line reads.
+/// This variable is not a setting. It names the file, which the caller reads.
 const ENV_CONFIG: &str = "VAULTDB_CONFIG";
-/// Variables that container platforms set for a service called "vaultdb".
+/// Container platforms set variables with these prefixes for a service called "vaultdb".
 const ENV_SERVICE_LINKS: [&str; 2] = ["VAULTDB_SERVICE_", "VAULTDB_PORT"];
-/// Variables of client commands, which a shell may have set when it starts a node.
+/// These variables belong to client commands. A shell may have set them when it starts a node.
 const ENV_CLIENT: [&str; 5] =
     ["VAULTDB_ENDPOINTS", "VAULTDB_TOKEN", "VAULTDB_TOKEN_FILE", "VAULTDB_CLIENT_CERT", "VAULTDB_CLIENT_KEY"];
 
 #[derive(Debug, Clone, Copy)]
 pub struct FileText<'a> {
-    /// For errors.
+    /// Errors name the file by this path.
     pub path: &'a str,
     pub text: &'a str,
 }
@@ -32,7 +32,7 @@ pub struct FileText<'a> {
 #[derive(Debug, Clone)]
 pub struct FlagValue {
     pub key: &'static str,
-    /// For errors, such as `flag --haddr`.
+    /// Errors name the flag by this text, such as `flag --haddr`.
     pub shown: &'static str,
     pub value: OsString,
 }
@@ -67,6 +67,7 @@ pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
     if config.advertise_etcd_addr.is_none() {
         config.advertise_etcd_addr.clone_from(&config.etcd_addr);
     }
+    // The health monitor compares with the memory budget, unless it has a limit of its own.
     if config.health.memory_bytes_max == 0 {
         config.health.memory_bytes_max = config.memory_bytes_max;
     }
@@ -91,8 +92,9 @@ impl Layers {
                 ConfigError::Value { location: location.clone(), reason: "there is no such setting".into() }
             }
         })?;
-        let set = (setting.set)(&mut self.config, raw);
-        set.map_err(|reason| ConfigError::Value { location: location.clone(), reason: one_line(&reason) })?;
+        if let Err(reason) = (setting.set)(&mut self.config, raw) {
+            return Err(ConfigError::Value { location, reason: one_line(&reason) });
+        }
         self.locations.0.insert(setting.key, location);
         Ok(())
     }
@@ -102,7 +104,7 @@ impl Layers {
             let offset = error.span().map_or(0, |span| span.start);
             let line = file.text.bytes().take(offset).filter(|b| *b == b'\n').count() + 1;
             let reason = one_line(error.message())
-                + &unseen_cause(file.text.lines().nth(line - 1).unwrap_or_default());
+                + &typographic_hint(file.text.lines().nth(line - 1).unwrap_or_default());
             ConfigError::Syntax { path: one_line(file.path), line, reason }
         })?;
         for (key, value) in table {
@@ -141,8 +143,8 @@ impl Layers {
     }
 }
 
-/// Text that was copied from a web page or a document looks right, and is no TOML.
-fn unseen_cause(line: &str) -> String {
+/// Names a typographic space or quote in the line. Text that was copied from a web page or a document looks right, but is not TOML.
+fn typographic_hint(line: &str) -> String {
     let is_typographic =
         |c: &char| !c.is_ascii() && (c.is_whitespace() || "\u{200b}\u{feff}“”„‘’".contains(*c));
     line.chars().find(is_typographic).map_or_else(String::new, |c| {
@@ -150,9 +152,9 @@ fn unseen_cause(line: &str) -> String {
     })
 }
 
-/// Words that people add, leave out or move: `MAX_CONNECTIONS`, `REQUEST_TIMEOUT`, `CLUSTER_SECRET`, `LOG_LEVEL`.
+/// People add, leave out or move these words, as in `MAX_CONNECTIONS`, `REQUEST_TIMEOUT`, `CLUSTER_SECRET`, `LOG_LEVEL`.
 const LOOSE_WORDS: [&str; 7] = ["bytes", "file", "level", "max", "min", "ms", "node"];
-/// One typo for this many letters, so that `IP` and `UID` are not taken for `ID`.
+/// A name may have one typo for this many letters, so that `IP` and `UID` are not taken for `ID`.
 const LETTERS_PER_TYPO: usize = 4;
 const TYPOS_MAX: usize = 2;
 
@@ -161,7 +163,7 @@ const TYPOS_MAX: usize = 2;
 fn similar_key(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let is_near = |key: &&str| {
-        [(name.clone(), (*key).to_owned()), (essence(&name), essence(key))].iter().any(|(name, key)| {
+        [(name.clone(), (*key).to_owned()), (normalize(&name), normalize(key))].iter().any(|(name, key)| {
             strsim::osa_distance(name, key) <= (key.len() / LETTERS_PER_TYPO).min(TYPOS_MAX)
         })
     };
@@ -169,8 +171,8 @@ fn similar_key(name: &str) -> Option<&'static str> {
     keys.filter(is_near).min_by_key(|key| strsim::osa_distance(&name, key))
 }
 
-/// The telling words, in the singular and in alphabetical order.
-fn essence(name: &str) -> String {
+/// Joins the words of a name in the singular and in alphabetical order, without [`LOOSE_WORDS`].
+fn normalize(name: &str) -> String {
     let words = name.split(['_', '-']).filter(|word| !LOOSE_WORDS.contains(word));
     let mut words: Vec<_> = words.map(|word| word.strip_suffix('s').unwrap_or(word)).collect();
     words.sort_unstable();

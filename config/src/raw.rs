@@ -14,7 +14,7 @@ use vaultdb_kv::{BadInput, ClientCertGrants, Consistency, JoinToken};
 
 use crate::jwt_issuers::{parse_others, JwtIssuer};
 
-/// Longest part of a value that an error quotes.
+/// An error quotes at most this many characters of a value.
 const QUOTED_CHARS_MAX: usize = 80;
 
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
@@ -23,7 +23,7 @@ const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"]
 const OFF: [&str; 4] = ["off", "false", "no", "none"];
 
 pub(crate) enum Raw {
-    /// From a flag, a variable, `config set`, or a string in a file. So a text means the same in all of them.
+    /// The text of a flag, a variable, `config set`, or a string in a file. They share a variant, so a text means the same in all of them.
     Text(OsString),
     /// Any other value of a file.
     Toml(toml::Value),
@@ -59,7 +59,7 @@ pub(crate) fn one_line(text: &str) -> String {
     line
 }
 
-/// A value of a file, roughly as it is written there.
+/// Formats a value of a file roughly as it is written there.
 fn shown(value: &toml::Value) -> String {
     match value {
         toml::Value::String(value) => value.clone(),
@@ -119,7 +119,7 @@ impl Raw {
         self.text().is_ok_and(|text| OFF.iter().any(|off| off.eq_ignore_ascii_case(text)))
     }
 
-    /// A path that may be left out or turned off.
+    /// Parses a path, or returns `None` if the setting is turned off.
     pub(crate) fn file(&self) -> Result<Option<PathBuf>, String> {
         if self.is_off() {
             return Ok(None);
@@ -127,7 +127,7 @@ impl Raw {
         self.path().map(Some)
     }
 
-    /// Text that is parsed when it is used. A file may have it as a number or a date.
+    /// Returns a text that is parsed only when it is used. A file may have it as a number or a date.
     pub(crate) fn line(&self) -> Result<Option<String>, String> {
         self.required_line().map(Some)
     }
@@ -141,7 +141,7 @@ impl Raw {
         is_line.then_some(text).ok_or_else(|| self.wrong("one line of text"))
     }
 
-    /// A list of texts that may contain commas: one on each line, or an array of them in a file.
+    /// Parses a list of texts that may contain commas. Each is on a line of its own, or is an item of an array in a file.
     pub(crate) fn lines(&self) -> Result<Vec<String>, String> {
         let items: Vec<Raw> = match self {
             Raw::Toml(toml::Value::Array(values)) => values.iter().cloned().map(Raw::from).collect(),
@@ -176,7 +176,7 @@ impl Raw {
         value.ok_or_else(|| self.wrong("true or false"))
     }
 
-    /// An integer, or text that `parse` understands.
+    /// Accepts an integer, or text that `parse` understands.
     fn integer(&self, parse: fn(&str) -> Option<u64>) -> Option<u64> {
         match self {
             Raw::Toml(value) => u64::try_from(value.as_integer()?).ok(),
@@ -190,7 +190,7 @@ impl Raw {
             .ok_or_else(|| self.wrong(&format!("a whole number from {} to {}", range.start(), range.end())))
     }
 
-    /// Milliseconds as a number, or a duration such as `10m`.
+    /// Accepts milliseconds as a number, or a duration such as `10m`.
     pub(crate) fn millis(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
         self.integer(parse_millis).filter(|ms| range.contains(ms)).ok_or_else(|| {
             self.wrong(&format!("a time from {} to {} ms, such as 500ms or 10m", range.start(), range.end()))
@@ -201,7 +201,7 @@ impl Raw {
         self.millis(range_ms).map(Duration::from_millis)
     }
 
-    /// Bytes as a number, or a size such as `64MiB`.
+    /// Accepts bytes as a number, or a size such as `64MiB`.
     pub(crate) fn bytes(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
         self.integer(|text| parse_size(text).ok()).filter(|size| range.contains(size)).ok_or_else(|| {
             self.wrong(&format!("a size from {} to {} bytes, such as 64MiB", range.start(), range.end()))
@@ -225,7 +225,7 @@ impl Raw {
         parse_address(self.text()?)
     }
 
-    /// Texts separated by commas, or an array of them in a file.
+    /// Accepts texts that are separated by commas, or an array of them in a file.
     fn list(&self) -> Result<Vec<&str>, String> {
         match self {
             Raw::Toml(toml::Value::Array(values)) => {
@@ -248,7 +248,7 @@ impl Raw {
         self.list()?.into_iter().map(parse_address).collect()
     }
 
-    /// Only their form: the archive decodes them. The error quotes no value, which may be a private key.
+    /// Checks only the form of the keys, because the archive decodes them. The error quotes no value, which may be a private key.
     pub(crate) fn recipients(&self) -> Result<Vec<String>, String> {
         if self.is_off() {
             return Ok(Vec::new());
@@ -275,7 +275,7 @@ impl Raw {
         }
     }
 
-    /// `level` or `module=level`, separated by commas. The logger would take a misspelled level for a module.
+    /// Accepts `level` or `module=level`, separated by commas. Without this check, the logger would take a misspelled level for a module.
     pub(crate) fn log_filter(&self) -> Result<String, String> {
         let text = self.text()?;
         let is_valid = |directive: &str| {

@@ -58,7 +58,7 @@ peers = []
 struct Row {
     key: &'static str,
     default: &'static str,
-    /// `LOW–HIGH`, or empty.
+    /// The range has the form `LOW–HIGH`, or is empty.
     range: &'static str,
     meaning: &'static str,
 }
@@ -108,7 +108,8 @@ fn comment(markdown: &str) -> String {
     while let Some((before, link)) = text.split_once("](") {
         text = format!("{before}{}", link.split_once(')').unwrap().1);
     }
-    let (mut lines, mut line) = (String::new(), "#".to_owned());
+    let mut lines = String::new();
+    let mut line = "#".to_owned();
     for word in text.split_whitespace() {
         if line.len() + word.len() >= LINE_BYTES_MAX {
             lines += &format!("{line}\n");
@@ -146,7 +147,7 @@ fn with(setting: &Setting, value: &str) -> Result<Config, String> {
     Ok(config)
 }
 
-/// The configurations at both ends of a range that is written as `LOW to HIGH`.
+/// Returns the configurations at both ends of a range that is written as `LOW to HIGH`.
 fn ends(setting: &Setting, range: &str) -> Vec<Result<Config, String>> {
     range.split_whitespace().step_by(2).take(2).map(|end| with(setting, end)).collect()
 }

@@ -35,14 +35,14 @@ const FOUNDING_WAIT_ON_LOOPBACK_MS: u64 = 400;
 /// another one before it uses the new address of a name. A follower pauses for half a second after each attempt.
 const FOUNDING_WAIT_MS: u64 = 8_000;
 
-/// How long a new node without peers listens for its cluster.
+/// Returns how long a new node without peers listens for its cluster.
 pub fn founding_wait(config: &Config) -> Duration {
     let default =
         if is_loopback(&config.advertise_raddr) { FOUNDING_WAIT_ON_LOOPBACK_MS } else { FOUNDING_WAIT_MS };
     Duration::from_millis(config.founding_wait_ms.unwrap_or(default))
 }
 
-/// All issuers of JWTs. The main one comes first.
+/// Returns all issuers of JWTs. The main one comes first.
 pub fn jwt_issuers(config: &Config) -> Vec<JwtIssuer> {
     let main = config.jwt_keys.clone().zip(config.jwt_audience.clone()).map(|(keys, audience)| JwtIssuer {
         label: None,
@@ -103,16 +103,16 @@ settings! {
     /// A valid configuration, made by [`crate::load`].
     struct Config in config {
         mode: NodeMode = NodeMode::Native;
-        /// What was noticed while the settings were read. It is part of [`crate::warnings`].
+        /// The warnings that arose while the settings were read. They are part of [`crate::warnings`].
         notices: Vec<String> = Vec::new();
         /// The settings of the cluster that this node was given.
         cluster_flags: Vec<ClusterSetting> = Vec::new();
         raft: RaftOptions = RaftOptions::default();
         health: HealthOptions = HealthOptions::default();
 
-        /// Required unless `inmem` is on.
+        /// The data directory is required unless `inmem` is on.
         data_dir: PathBuf = PathBuf::new(), path();
-        /// The node's name, unique in the cluster. Required.
+        /// The node's name, which is required and must be unique in the cluster.
         id: String = String::new(), node_name();
         haddr: String = "localhost:11000".into(), address();
         raddr: String = "localhost:12000".into(), address();
@@ -126,38 +126,38 @@ settings! {
         advertise_etcd_addr: Option<String> = None, address();
         /// HTTP addresses of members that may admit this node. Without any, an empty node creates a cluster.
         join: Vec<String> = Vec::new(), addresses();
-        /// Join without becoming a voter.
+        /// Whether the node joins without becoming a voter.
         learner: bool = false, boolean();
         /// The place whose nodes may fail together.
         zone: Option<String> = None, zone();
         /// Leadership moves to the healthy voter with the highest priority.
         leader_priority: u64 = 0, number(0..=LEADER_PRIORITY_MAX);
-        /// A voter that leads only while no other can.
+        /// Whether the node is a voter that leads only while no other voter can.
         tiebreaker: bool = false, boolean();
-        /// Number of new nodes that form a cluster together, this one included; 0: none.
+        /// This many new nodes form a cluster together, including this one. With 0, the node waits for no others.
         bootstrap_expect: u64 = 0, number(0..=BOOTSTRAP_EXPECT_MAX);
         /// HTTP addresses of these nodes, with or without this one.
         peers: Vec<String> = Vec::new(), addresses();
-        /// How long a new node without peers listens for a cluster that calls it as its member, before it founds one.
+        /// How long a new node without peers listens for a cluster that calls it as its member, before it creates one.
         /// Default: see [`founding_wait`].
         founding_wait_ms: Option<u64> = None, millis(0..=10 * MINUTE_MS);
         /// A backup file or an archive, which the cluster of `bootstrap_expect` begins with.
         restore_from: Option<PathBuf> = None, file();
-        /// As `--identity`, `--to` and `--cluster` of `vaultdb restore`.
+        /// This setting and the next two correspond to `--identity`, `--to` and `--cluster` of `vaultdb restore`.
         restore_identity: Option<PathBuf> = None, file();
         restore_to: Option<String> = None, line();
         restore_cluster: Option<String> = None, line();
-        /// Keep everything in memory, for tests.
+        /// Whether the node keeps everything in memory. This is meant for tests.
         inmem: bool = false, boolean();
         /// Names by which clients may address this node, besides `localhost`, IP addresses and those above.
         allowed_hosts: Vec<String> = Vec::new(), host_names();
         /// Consistency of reads that do not specify one.
         read_consistency: Consistency = Consistency::Linearizable, consistency();
-        /// Whether concurrent reads share one request to the leader. Off only for measurements.
+        /// Whether concurrent reads share one request to the leader. It is turned off only for measurements.
         read_sharing: bool = true, boolean();
         /// Enables `/v1/faults`, for tests and demonstrations.
         enable_fault_injection: bool = false, boolean();
-        /// `level` or `module=level`, separated by commas.
+        /// The log filter is a list of `level` or `module=level`, separated by commas.
         log: String = "info".into(), log_filter();
         /// File of the audit log. Default: the normal log.
         audit_log: Option<PathBuf> = None, file();
@@ -166,7 +166,7 @@ settings! {
         /// A request that takes this long is logged.
         slow_request_ms: u64 = 300, millis(1..=HOUR_MS);
 
-        /// No encryption and no tokens, although other machines can connect.
+        /// Whether the node runs without encryption and tokens, although other machines can connect.
         insecure: bool = false, boolean();
         /// The secret that all nodes of a secure cluster know. The node copies it into its data directory.
         cluster_secret_file: Option<PathBuf> = None, file();
@@ -184,7 +184,7 @@ settings! {
         jwt_keys: Option<PathBuf> = None, file();
         /// The claim `iss` of these tokens must be one of these names.
         jwt_issuer: Vec<String> = Vec::new(), lines();
-        /// The claim `aud` that they need.
+        /// The claim `aud` of these tokens must contain this text.
         jwt_audience: Option<String> = None, line();
         /// The claim that names the user.
         jwt_user_claim: String = USER_CLAIM_DEFAULT.into(), required_line();
@@ -192,13 +192,13 @@ settings! {
         jwt_other_issuers: Vec<JwtIssuer> = Vec::new(), jwt_issuers();
         /// Whether `/metrics` needs no token.
         metrics_public: bool = false, boolean();
-        /// Requests per second that a node accepts with one token; 0: any number.
+        /// A node accepts this many requests per second with one token. With 0, there is no limit.
         rate_limit_per_token: u64 = 0, number(0..=1_000_000);
 
         /// With 0, a service manager does not restart a node that was removed from its cluster.
         exit_code_when_removed: u64 = 1, number(0..=125);
 
-        /// Whether a node with corrupt data is rebuilt from its peers under a new id. Off, it refuses to start.
+        /// Whether a node with corrupt data is rebuilt from its peers under a new id. Otherwise it refuses to start.
         rebuild_after_corruption: bool = true, boolean();
 
         /// The archive of the continuous backup: `s3://bucket/prefix`, or a directory. Default: off.
@@ -217,8 +217,8 @@ settings! {
         /// Size of a file of the Raft log.
         wal_segment_bytes: u64 = WAL_SEGMENT_BYTES_DEFAULT as u64, bytes(64 * KIB..=GIB);
 
-        /// The memory budget; 0: the limit of the control group, or the memory of the machine. Settings that are `None` get their
-        /// [share](crate::MemoryShares) of it.
+        /// The memory budget. With 0, it is the limit of the control group, or the memory of the machine. Settings that are `None` get
+        /// their [share](crate::MemoryShares) of it.
         memory_bytes_max: u64 = 0, bytes(0..=TIB);
         /// Memory for recent log entries.
         wal_cache_bytes: Option<u64> = None, bytes(64 * KIB..=64 * GIB);
@@ -229,21 +229,21 @@ settings! {
         /// Memory for one of RocksDB's write buffers.
         write_buffer_bytes: Option<u64> = None, bytes(64 * KIB..=4 * GIB);
 
-        /// With less free space than this, or than a twentieth of the file system if that is less, besides what compactions
-        /// need, the node has no room for values; 0: never.
+        /// The node has no room for values if less than this is free, besides what compactions need. A twentieth of the file system
+        /// applies instead if that is less. With 0, there is no such limit.
         disk_free_bytes_min: u64 = 256 * MIB, bytes(0..=TIB);
-        /// Most space that is kept for a start, for deletes and for the end of leases on a full disk; 0: none.
+        /// The node reserves at most this much space for a start, for deletes and for the end of leases on a full disk.
         ballast_bytes: u64 = 512 * MIB, bytes(0..=TIB);
 
         /// After this many restarts of one actor within `restart_window_ms`, the next failure stops the node.
         restarts_max: u64 = 3, number(0..=1_000);
         restart_window_ms: u64 = MINUTE_MS, millis(1_000..=HOUR_MS);
 
-        /// HTTP threads; 0: one for every two processors, as far as the memory budget allows.
+        /// The number of HTTP threads. With 0, there is one for every two processors, as far as the memory budget allows.
         http_workers: u64 = 0, number(0..=256);
         /// With more concurrent requests, new ones get status 429.
         requests_in_flight_max: Option<u64> = None, number(1..=1_000_000);
-        /// Connections of each port for clients, if the process may open enough files.
+        /// Each port for clients accepts this many connections, if the process may open enough files.
         connections_max: Option<u64> = None, number(1..=1_000_000);
         /// Timeout of requests that do not specify one.
         request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT, millis(1..=REQUEST_TIMEOUT_MS_MAX);
@@ -257,19 +257,19 @@ settings! {
     #[derive(Copy)]
     struct RaftOptions in config.raft {
         timing: Timing = Timing::default();
-        /// Without pre-vote, a node that loses the leader raises the term at once. Off only in benchmarks.
+        /// Without pre-vote, a node that loses the leader raises the term at once. It is turned off only in benchmarks.
         pre_vote: bool = true, boolean();
-        /// Log entries between two snapshots.
+        /// A snapshot is taken after this many log entries.
         snapshot_logs_since_last: u64 = 100_000, number(1..=1_000_000_000);
-        /// Log bytes between two snapshots, if that limit is reached sooner.
+        /// A snapshot is also taken after this many bytes of the log.
         snapshot_bytes_since_last: u64 = 256 * MIB, bytes(64 * KIB..=TIB);
-        /// Log entries kept from before a snapshot, so that a follower that is slightly behind needs no snapshot.
+        /// This many log entries are kept from before a snapshot, so that a follower that is slightly behind needs no snapshot.
         snapshot_logs_to_keep: u64 = 100_000, number(0..=1_000_000_000);
-        /// Log bytes kept from before a snapshot, if that is less.
+        /// The entries that are kept from before a snapshot have at most this many bytes.
         snapshot_bytes_to_keep: u64 = 128 * MIB, bytes(0..=TIB);
-        /// Fixed rate for sending snapshots to all peers together; 0: it follows the machine and the latency of writes.
+        /// Snapshots are sent to all peers together at this rate. With 0, the rate follows the machine and the latency of writes.
         snapshot_bytes_per_second_max: u64 = 0, bytes(0..=TIB);
-        /// Most entries in one append request.
+        /// One append request has at most this many entries.
         append_entries_max: u64 = 512, number(1..=65_536);
         /// The bytes in flight to one peer are limited to those of this many appends of the largest size.
         appends_in_flight_max: usize = 8;
@@ -302,7 +302,7 @@ settings! {
         trailing_entries_max: u64 = 4_096, number(0..=1_000_000_000) as "promotion_trailing_entries_max";
         /// How long a learner must have met both conditions without interruption, in milliseconds.
         stable_ms_min: u64 = 0, millis(0..=10 * MINUTE_MS) as "promotion_stable_ms_min";
-        /// Members without contact for this long are removed, in milliseconds; 0: never.
+        /// A member is removed after this many milliseconds without contact. With 0, members are never removed.
         dead_member_timeout_ms: u64 = 0, millis(0..=30 * DAY_MS);
     }
 
@@ -318,9 +318,9 @@ settings! {
     #[derive(Copy)]
     struct HistoryOptions in config.raft.history {
         retention_ms: u64 = 3_600_000, millis(0..=366 * DAY_MS) as "history_retention";
-        /// Kept whatever their age.
+        /// This many revisions are kept whatever their age.
         revisions_min: u64 = 10_000, number(0..=1_000_000_000) as "history_revisions_min";
-        /// Wins over both. Half of it is readable.
+        /// This limit takes precedence over the two above. Half of it is readable.
         bytes_max: u64 = 2048 * MIB, bytes(64 * KIB..=TIB) as "history_bytes_max";
         /// What this node can hold, whatever the settings allow.
         capacity_bytes: u64 = u64::MAX;
@@ -338,39 +338,39 @@ settings! {
         probe_failed: Duration = Duration::from_millis(700), duration(20..=MINUTE_MS) as "health_probe_failed_ms";
         /// How many better checks in a row it takes until a component is reported as better.
         good_looks_min: u64 = 3, number(1..=1_000) as "health_good_looks_min";
-        /// Duration of a read from the storage engine.
+        /// The store is degraded if a read from the storage engine takes this long.
         store_read_degraded: Duration = Duration::from_secs(1), duration(10..=10 * MINUTE_MS) as "health_store_read_degraded_ms";
-        /// Age of the oldest applied write that is not in the storage engine yet. Usually all are written within a second.
+        /// The store is degraded if an applied write is not in the storage engine after this time. It usually takes less than a second.
         store_write_degraded: Duration = Duration::from_secs(3), duration(1_000..=10 * MINUTE_MS) as "health_store_write_degraded_ms";
-        /// For both of the above.
+        /// The store has failed if a read or a write lasts this long.
         store_failed: Duration = Duration::from_secs(10), duration(10..=10 * MINUTE_MS) as "health_store_failed_ms";
-        /// Duration of an fsync of the log that has not ended, and of the 99th percentile of recent ones.
+        /// The log is degraded if a running fsync, or the 99th percentile of recent ones, takes this long.
         fsync_degraded: Duration = Duration::from_millis(250), duration(1..=10 * MINUTE_MS) as "health_fsync_degraded_ms";
-        /// Duration of an fsync of the log that has not ended.
+        /// The log has failed if a running fsync takes this long.
         fsync_failed: Duration = Duration::from_secs(2), duration(1..=10 * MINUTE_MS) as "health_fsync_failed_ms";
-        /// Period whose fsyncs count as recent.
+        /// The fsyncs of this period count as recent.
         fsync_window: Duration = Duration::from_secs(5);
-        /// Time without a leader, or without a quorum for this leader.
+        /// The node is degraded after this time without a leader, or as a leader without a quorum.
         leaderless_degraded: Duration = Duration::from_secs(1), duration(1..=10 * MINUTE_MS) as "health_leaderless_degraded_ms";
-        /// Time since the last message from a peer.
+        /// A peer is reported after this time without a message from it.
         peer_silent_degraded: Duration = Duration::from_secs(1), duration(100..=10 * MINUTE_MS) as "health_peer_silent_degraded_ms";
-        /// Log entries that a peer lacks, as its leader sees it.
+        /// A peer lags if its leader sees that it lacks this many log entries.
         peer_lag_entries_degraded: u64 = 10_000, number(1..=1_000_000_000) as "health_peer_lag_degraded_entries";
-        /// Committed entries that this node has not applied.
+        /// This node lags if it has not applied this many committed entries.
         apply_lag_entries_degraded: u64 = 10_000, number(1..=1_000_000_000) as "health_apply_lag_degraded_entries";
         /// How long a lag must last before it is reported.
         lag_degraded: Duration = Duration::from_secs(1), duration(1..=10 * MINUTE_MS) as "health_lag_degraded_ms";
-        /// Time that a following cluster is behind its source.
+        /// A following cluster lags if it is this far behind its source.
         follow_lag_degraded: Duration = Duration::from_secs(10);
-        /// Open files, in percent of the limit.
+        /// The node is degraded if its open files reach this percentage of the limit.
         open_files_percent_degraded: u64 = 80, number(1..=98) as "health_open_files_degraded_percent";
-        /// Memory available to the process, in bytes; 0: the memory budget.
+        /// The process may use this many bytes of memory. With 0, the memory budget applies.
         memory_bytes_max: u64 = 0, bytes(0..=TIB) as "health_memory_max_bytes";
-        /// Memory in use, in percent of that; 0: not checked.
+        /// The node is degraded if it uses this percentage of that memory. With 0, the memory is not checked.
         memory_percent_degraded: u64 = 90, number(0..=100) as "health_memory_degraded_percent";
-        /// Difference between the progress of the wall clock and of the monotonic clock.
+        /// A clock jump is reported if the wall clock and the monotonic clock advance by amounts that differ this much.
         clock_jump_degraded: Duration = Duration::from_millis(500), duration(1..=HOUR_MS) as "health_clock_jump_degraded_ms";
-        /// Time during which the process was not run.
+        /// A pause is reported if the process was not run for this long.
         pause_degraded: Duration = Duration::from_secs(1), duration(100..=HOUR_MS) as "health_pause_degraded_ms";
         /// How long a clock jump, a pause or a connection above a limit is reported after it happened.
         incident_shown: Duration = Duration::from_secs(30);
@@ -382,20 +382,20 @@ impl Config {
         Limits { value_bytes_max: self.value_bytes_max as usize, ..Limits::default() }
     }
 
-    /// The data directory, unless the node keeps everything in memory.
+    /// Returns the data directory, unless the node keeps everything in memory.
     pub fn disk_dir(&self) -> Option<PathBuf> {
         (!self.inmem).then(|| self.data_dir.clone())
     }
 }
 
 impl Timing {
-    /// How long a leader answers [`vaultdb_kv::Consistency::Lease`] reads after a quorum confirmed it. A quarter shorter
+    /// Returns how long a leader serves [`vaultdb_kv::Consistency::Lease`] reads after a quorum confirmed it. This is a quarter shorter
     /// than [`Timing::vote_pause`], which allows one node's clock to run that much faster than another's.
     pub fn read_lease(&self) -> Duration {
         self.vote_pause() * 3 / 4
     }
 
-    /// How long a node votes for nobody else after it heard from a leader. That moment is not
+    /// Returns how long a node votes for nobody else after it heard from a leader. That moment is not
     /// stored, so a restarted node waits as long before its first vote.
     pub fn vote_pause(&self) -> Duration {
         Duration::from_millis(self.election_timeout_ms_min)
@@ -421,7 +421,7 @@ impl HistoryOptions {
 }
 
 impl Autopilot {
-    /// `None` if members are never removed.
+    /// Returns `None` if members are never removed.
     pub fn removal_timeout_ms(&self) -> Option<u64> {
         Some(self.dead_member_timeout_ms).filter(|ms| *ms > 0)
     }

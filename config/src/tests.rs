@@ -197,7 +197,8 @@ fn secure_and_insecure_settings_exclude_each_other() {
 
 #[test]
 fn client_certificates_need_an_authority_and_security() {
-    let (authority, all) = (("VAULTDB_TLS_CLIENT_CA", "ca.pem"), ("VAULTDB_CLIENT_CERT_GRANTS", "all"));
+    let authority = ("VAULTDB_TLS_CLIENT_CA", "ca.pem");
+    let all = ("VAULTDB_CLIENT_CERT_GRANTS", "all");
     let of_commands = [("VAULTDB_CLIENT_CERT", "cert.pem"), ("VAULTDB_CLIENT_KEY", "key.pem")];
     assert_eq!(from_env(&of_commands).unwrap(), from_env(&[]).unwrap());
     assert_eq!(from_env(&[authority]).unwrap().client_cert_grants, vaultdb_kv::ClientCertGrants::User);
@@ -399,7 +400,8 @@ fn every_time_accepts_a_unit() {
 
 #[test]
 fn the_etcd_port_counts_as_an_address_of_the_node() {
-    let (bind, advertise) = ("VAULTDB_ETCD_ADDR", "VAULTDB_ADVERTISE_ETCD_ADDR");
+    let bind = "VAULTDB_ETCD_ADDR";
+    let advertise = "VAULTDB_ADVERTISE_ETCD_ADDR";
     let local = from_env(&[(bind, ":2379")]).unwrap();
     assert_eq!(
         (local.advertise_etcd_addr.as_deref(), public_address(&local)),

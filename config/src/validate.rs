@@ -5,9 +5,9 @@ use vaultdb_kv::member::is_loopback;
 use crate::error::{ConfigError, Location, Locations};
 use crate::schema::Config;
 
-/// Heartbeats within the shortest election timeout, so that a few lost ones do not start an election.
+/// The shortest election timeout must span this many heartbeats, so that a few lost ones do not start an election.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
-/// Election timeouts after which a silent member may be removed, so that a failover or a restart is not enough.
+/// A member must be silent for this many election timeouts before it is removed, so that a failover or a restart is not enough.
 const ELECTIONS_PER_REMOVAL_MIN: u64 = 5;
 
 pub(crate) fn validate(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
@@ -43,7 +43,7 @@ fn check_required(config: &Config) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// `reason` begins with the invalid value. The first of `keys` that the user has set is named.
+/// Fails with `reason` unless `is_valid`. The error names the first of `keys` that the user has set.
 fn check(
     locations: &Locations,
     is_valid: bool,
@@ -75,13 +75,9 @@ fn check_cluster(config: &Config, locations: &Locations) -> Result<(), ConfigErr
 
 fn check_restore(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
     let keys = ["restore_identity", "restore_to", "restore_cluster"];
+    let has_options = keys.iter().any(|key| locations.0.contains_key(key));
     let reason = "nothing is restored: remove it, or also set restore_from".into();
-    check(
-        locations,
-        config.restore_from.is_some() || !keys.iter().any(|key| locations.0.contains_key(key)),
-        &keys,
-        reason,
-    )
+    check(locations, config.restore_from.is_some() || !has_options, &keys, reason)
 }
 
 /// Only its peers can tell a node that has lost its disk from one whose cluster is gone. In etcd mode, etcd's flags name them later.
@@ -120,12 +116,12 @@ fn check_etcd(config: &Config, locations: &Locations) -> Result<(), ConfigError>
 }
 
 fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigError> {
-    let set = ["cluster_secret_file", "join_token", "tls_cert", "tls_client_ca", "jwt_keys"]
+    let secure_key = ["cluster_secret_file", "join_token", "tls_cert", "tls_client_ca", "jwt_keys"]
         .into_iter()
         .find(|key| locations.0.contains_key(key))
         .or((!config.jwt_other_issuers.is_empty()).then_some("jwt_other_issuers"));
-    let reason = format!("cannot be combined with {}: remove one of them", set.unwrap_or_default());
-    check(locations, !config.insecure || set.is_none(), &["insecure"], reason)?;
+    let reason = format!("cannot be combined with {}: remove one of them", secure_key.unwrap_or_default());
+    check(locations, !config.insecure || secure_key.is_none(), &["insecure"], reason)?;
 
     let has_authority =
         config.client_cert_grants == vaultdb_kv::ClientCertGrants::User || config.tls_client_ca.is_some();
@@ -188,7 +184,7 @@ fn check_elections(config: &Config, locations: &Locations) -> Result<(), ConfigE
     check(locations, is_valid, &["dead_member_timeout_ms"], reason)
 }
 
-/// The first address at which other machines may reach the node.
+/// Returns the first address at which other machines may reach the node.
 pub fn public_address(config: &Config) -> Option<&str> {
     let Config { haddr, raddr, advertise_haddr, advertise_raddr, .. } = config;
     let etcd = config.advertise_etcd_addr.iter().chain(&config.etcd_addr);
@@ -199,7 +195,7 @@ pub fn public_address(config: &Config) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// Valid settings that are probably mistakes; one log line each.
+/// Returns a line for the log about each valid setting that is probably a mistake.
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = config.notices.clone();
     let etcd = config.advertise_etcd_addr.iter().map(|address| ("advertise_etcd_addr", address));

@@ -41,7 +41,7 @@ struct Flag {
     name: &'static str,
     /// The setting that it gives. Only `config` and `join_token_file` are not settings: they name files to read.
     key: &'static str,
-    /// How errors name it.
+    /// Errors name the flag by this text.
     shown: &'static str,
     takes: Takes,
     help: &'static str,
@@ -54,7 +54,7 @@ enum Takes {
     List(&'static str),
     /// The flag may be repeated, and a value may contain commas.
     Lines(&'static str),
-    /// `--flag`, `--flag=true` or `--flag=false`.
+    /// The flag is written as `--flag`, `--flag=true` or `--flag=false`.
     Switch,
 }
 
@@ -212,12 +212,13 @@ impl FromArgMatches for NodeArgs {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|given| *self = given)
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
     }
 }
 
 impl NodeArgs {
-    /// The configuration of the node, to which environment and file contribute.
+    /// Combines the flags with the environment and the configuration file.
     pub fn config(self, env: Vec<(OsString, OsString)>) -> Result<Config, Failure> {
         let (files, mut flags): (Vec<_>, Vec<_>) = self.0.into_iter().partition(|flag| flag.key == "config");
         let file = match (files.first(), variable(&env, "VAULTDB_CONFIG")) {
@@ -227,7 +228,8 @@ impl NodeArgs {
         };
         if let Some(flag) = flags.iter_mut().find(|flag| flag.key == "join_token_file") {
             let (_, token) = read_file(flag.shown, &flag.value)?;
-            (flag.key, flag.value) = ("join_token", token.into());
+            flag.key = "join_token";
+            flag.value = token.into();
         }
         let home = variable(&env, "HOME").cloned();
         let file = file.as_ref().map(|(path, text)| FileText { path, text });
@@ -235,7 +237,8 @@ impl NodeArgs {
         let notice = check_guessed_command(&sources)?;
         let mut config = vaultdb_config::load(sources).map_err(Failure::usage)?;
         config.notices.extend(notice);
-        resolve_paths(&mut config, home.as_deref()).map(|()| config)
+        resolve_paths(&mut config, home.as_deref())?;
+        Ok(config)
     }
 }
 
@@ -267,12 +270,12 @@ fn check_guessed_command(sources: &Sources<'_>) -> Result<Option<String>, Failur
     }
 }
 
-/// The value of an environment variable.
+/// Returns the value of an environment variable.
 pub fn variable<'a>(env: &'a [(OsString, OsString)], name: &str) -> Option<&'a OsString> {
     env.iter().find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
-/// The file's name, as errors show it, and its content.
+/// Returns the file's name as errors show it, and its content.
 fn read_file(place: &str, path: &OsStr) -> Result<(String, String), Failure> {
     let shown = path.to_string_lossy().into_owned();
     match read_text(Path::new(path)) {

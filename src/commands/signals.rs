@@ -10,9 +10,10 @@ use nix::sys::signal::SigSet;
 use rustix::process::{getpid, Signal};
 use tokio::signal::unix::{self, SignalKind};
 
-/// As in shells, the number of a fatal signal is added to it.
+/// As in shells, the exit code after a fatal signal is this number plus that of the signal.
 pub const EXIT_SIGNALLED: i32 = 128;
 
+/// The handlers of [`obey_as_first_process`] end the process only until [`Signals::catch`] takes the signals over.
 static ARE_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| AtomicBool::new(true).into());
 
 /// A parent that uses sigwait(3) or signalfd(2) passes its blocked signals on, and no handler would ever see them.
@@ -61,7 +62,7 @@ impl Signals {
     }
 }
 
-/// Catching such a signal would undo `nohup` for the program.
+/// Returns whether the process ignores a signal. Catching such a signal would undo `nohup` for the program.
 fn is_ignored(signal: Signal) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask =

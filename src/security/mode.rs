@@ -15,18 +15,18 @@ use crate::security::stored_secret;
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mode {
     Plain,
-    /// Plain on any address, because its data are from before release 0.3.0.
+    /// The node is plain on any address, because its data is from before release 0.3.0.
     Legacy,
-    /// Secure, with a secret that this node has or was given.
+    /// The node is secure, with a secret that it has or was given.
     Known(Loaded),
-    /// Secure, with the secret of the cluster that this token is for.
+    /// The node is secure, with the secret of the cluster that this token is for.
     Join(JoinToken),
-    /// Secure, with a new secret: this node creates a cluster.
-    Found,
+    /// The node is secure. It creates a cluster, and a new secret for it.
+    Create,
 }
 
 impl Mode {
-    /// Stores nothing, but may open the data with these options.
+    /// Decides the mode of a node. This stores nothing, but may open the data with these options.
     ///
     /// # Errors
     /// [`Failure::Usage`] if the node must not start like this.
@@ -66,7 +66,7 @@ impl Mode {
                 _ => secrets?,
             },
             Mode::Join(token) => fetch(&config.join, &token).await?,
-            Mode::Found => {
+            Mode::Create => {
                 let secret = ClusterSecret::random();
                 secret.map_err(|error| Failure::Other(format!("no random numbers: {error}")))?.into()
             }
@@ -74,12 +74,12 @@ impl Mode {
     }
 }
 
-/// Whether this node has run before, and kept its data.
+/// Returns whether this node has run before, and kept its data.
 pub(super) fn is_member(config: &Config) -> bool {
     !config.inmem && was_started(&config.data_dir)
 }
 
-/// Whether a node has run on this data directory.
+/// Returns whether a node has run on this data directory.
 pub fn was_started(data_dir: &Path) -> bool {
     // The first start creates the log, and a rebuild of corrupt data moves it.
     [wal_dir(data_dir), data_dir.join("quarantined")].iter().any(|path| path.exists())
@@ -114,7 +114,7 @@ pub(super) fn keep_plain(config: &Config, is_legacy: bool) {
     }
 }
 
-/// `is_member`: the node was started before.
+/// `is_member` says whether the node was started before.
 fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<Mode, Failure> {
     let refuse = |reason: &str| Err(Failure::usage(reason));
     let joins = !config.join.is_empty() || config.bootstrap_expect > 1;
@@ -143,7 +143,7 @@ fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<M
              `vaultdb token create --join`) or --cluster-secret-file, or start all nodes with --insecure \
              on a network that you trust"
         )),
-        (None, None, Some(_)) => Ok(Mode::Found),
+        (None, None, Some(_)) => Ok(Mode::Create),
     }
 }
 
@@ -178,14 +178,14 @@ mod tests {
                 assert_eq!(decide(config, None, is_member), Ok(Mode::Plain), "{config:?}");
             }
         }
-        assert_eq!(decide(&public(), None, false), Ok(Mode::Found));
+        assert_eq!(decide(&public(), None, false), Ok(Mode::Create));
         for (config, is_member) in [(&public(), true), (&joining(public()), false), (&forming, false)] {
             let refused = decide(config, None, is_member).expect_err("not secure").to_string();
             assert!(refused.contains("--insecure") && refused.contains("10.0.0.1:12000"), "{refused}");
         }
     }
 
-    /// Also on loopback. A node that has joined needs no token any more.
+    /// This also holds on loopback. A node that has joined needs no token any more.
     #[test]
     fn a_secret_or_a_join_token_makes_a_node_secure() {
         for config in [Config::default(), public()] {

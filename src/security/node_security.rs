@@ -1,4 +1,4 @@
-//! What a node of a secure cluster proves its identity with, and by what it verifies others.
+//! The secrets and certificates with which a node of a secure cluster proves its identity and verifies others.
 
 use std::fs;
 use std::sync::{Arc, OnceLock};
@@ -17,7 +17,7 @@ use crate::security::directory_age::AUTHORITY_FILE;
 use crate::security::mode::{is_member, keep_plain, keep_secrets, Mode};
 use crate::security::own_certificate::own_certificate;
 
-/// By these, commands on the same machine reach the node.
+/// Commands on the same machine reach the node by these names.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Clone)]
@@ -27,18 +27,18 @@ pub struct Security {
     pub client_certificates: CertificateRules,
     pub jwt: Option<Arc<JwtVerifier>>,
     /// Whether this node has just created the cluster secret.
-    pub is_founder: bool,
-    /// Unknown until the node has joined or created its cluster.
+    pub has_new_secret: bool,
+    /// The id is unknown until the node has joined or created its cluster.
     node_id: Arc<OnceLock<NodeId>>,
 }
 
 impl Security {
     /// Returns `None` for a plain node. A node that joins waits until a member responds.
     ///
-    /// This writes nothing. A founder prints its tokens only with a new secret, so a start that fails here must not store one.
+    /// This writes nothing. A node prints its first tokens only with a new secret, so a start that fails here must not store one.
     pub async fn load(mode: Mode, config: &Config) -> Result<Option<Self>, Failure> {
         let jwt = jwt_verifier(config)?;
-        let is_founder = mode == Mode::Found;
+        let has_new_secret = mode == Mode::Create;
         let Some(secrets) = mode.find_secrets(config).await? else { return Ok(None) };
         let certificates =
             Certificates::new(&secrets, &hosts(config), own_certificate(config)).map_err(Failure::usage)?;
@@ -50,7 +50,7 @@ impl Security {
             certificates,
             client_certificates,
             jwt,
-            is_founder,
+            has_new_secret,
             node_id: Arc::default(),
         }))
     }
@@ -74,14 +74,14 @@ impl Security {
         Ok(())
     }
 
-    /// For requests to other members.
+    /// Returns the credentials for requests to other members.
     pub fn credentials(&self) -> Credentials {
         let Self { cluster_secrets, node_id, .. } = self.clone();
         let bearer = move || cluster_secrets.node_credential(node_id.get().copied(), unix_ms());
         Credentials { tls: Some(self.certificates.http_client()), bearer: Some(Arc::new(bearer)) }
     }
 
-    /// Called once the node belongs to its cluster.
+    /// Records the id that the node has got in its cluster.
     pub fn set_node_id(&self, id: NodeId) {
         // A node has one id for as long as its process runs.
         let _ = self.node_id.set(id);
@@ -105,7 +105,7 @@ fn jwt_verifier(config: &Config) -> Result<Option<Arc<JwtVerifier>>, Failure> {
     opened.map(Some).map_err(|reason| Failure::usage(format!("the keys for JWTs: {reason}")))
 }
 
-/// The names by which others reach the HTTP and etcd ports, without brackets around IPv6 addresses.
+/// Returns the names by which others reach the HTTP and etcd ports, without brackets around IPv6 addresses.
 fn hosts(config: &Config) -> Vec<String> {
     let own = [&config.advertise_haddr, &config.haddr].into_iter();
     let own = own.chain(&config.advertise_etcd_addr).chain(&config.etcd_addr);

@@ -16,7 +16,7 @@ use rustls::pki_types::{
 use rustls::sign::{public_key_to_spki, Signer, SigningKey};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
-/// What all TLS of VaultDB uses. `ring` builds in a fraction of the time of the alternatives.
+/// Returns the provider that all TLS of VaultDB uses. It is based on `ring`, which builds in a fraction of the time of the alternatives.
 #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
@@ -37,17 +37,18 @@ fn with_more_ecdsa(ring: CryptoProvider) -> CryptoProvider {
             *known = [*known, &[algorithm]].concat().leak();
         }
     }
+    // rustls needs static references. The leaks happen once, because `provider` keeps the result.
     let signature_verification_algorithms =
         WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() };
-    let key_provider = Box::leak(Box::new(Keys(ring.key_provider)));
+    let key_provider = Box::leak(Box::new(P521Fallback(ring.key_provider)));
     CryptoProvider { signature_verification_algorithms, key_provider, ..ring }
 }
 
 /// Loads the private keys that another provider refuses, if they are of P-521.
 #[derive(Debug)]
-struct Keys(&'static dyn KeyProvider);
+struct P521Fallback(&'static dyn KeyProvider);
 
-impl KeyProvider for Keys {
+impl KeyProvider for P521Fallback {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
         self.0.load_private_key(key.clone_key()).or_else(|refusal| {
             let secret = SecretKey::from_pkcs8_der(key.secret_der())

@@ -19,16 +19,16 @@ pub(super) enum Verifier {
     Pin([u8; 32]),
 }
 
-/// SHA-256 of the certificate's public key, as it is in join tokens.
+/// Returns the SHA-256 of the certificate's public key. A join token contains this hash.
 ///
 /// # Errors
-/// If it is no certificate.
+/// Fails if the bytes are not a certificate.
 pub fn pin_of(certificate: &CertificateDer<'_>) -> Result<[u8; 32], Error> {
     let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
     Ok(Sha256::of(&key))
 }
 
-/// Whether a certificate has the name and the key of one of these authorities.
+/// Returns whether a certificate has the name and the key of one of these authorities.
 ///
 /// `openssl req -x509` marks its certificates as authorities, and webpki refuses those from a peer, after it has checked their
 /// dates. Go and OpenSSL accept one that is trusted. That is safe: whoever has its key could issue any other certificate, unless

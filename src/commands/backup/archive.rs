@@ -53,7 +53,10 @@ async fn upload(
     recipients: Recipients,
     nodes: &Nodes,
 ) -> Result<(), Failure> {
-    location.creation_notice().iter().for_each(|notice| remark(notice));
+    if let Some(notice) = location.creation_notice() {
+        remark(&notice);
+    }
+    // Only an upload to S3 needs the size in advance, to choose the size of its parts.
     let data_bytes = match location {
         Location::S3 { .. } => nodes.data_bytes().await,
         Location::Directory(_) => 0,
@@ -91,21 +94,25 @@ pub async fn check(selection: &Selection, identities: &Identities) -> Result<(),
     let (archive, listed) = selection.list().await?;
     let objects = listed.iter().flat_map(|cluster| cluster.catalog.objects());
     let progress = progress::of_total_bytes("verifying", objects.map(|object| object.bytes).sum());
-    let (mut clusters, mut damage) = (Vec::new(), Vec::new());
+    let mut clusters = Vec::new();
+    let mut damage = Vec::new();
     for cluster in listed {
         let verified = verify(&archive, identities, cluster, |bytes| progress.inc(bytes)).await?;
         clusters.push(verified.cluster);
         damage.extend(verified.damage);
     }
     drop(progress);
-    let (location, listing) = (&selection.location, listing::text(&clusters));
-    let failure = match clusters.iter().rev().find_map(|line| line.require(Target::Newest).err()) {
+    let location = &selection.location;
+    let listing = listing::text(&clusters);
+    let failure = match clusters.iter().rev().find_map(|cluster| cluster.require(Target::Newest).err()) {
         Some(error) => error.to_string(),
         None if damage.is_empty() => return print(format!("{location} is intact\n{listing}\n")),
         None => format!("{location} is damaged: the list shows what can still be restored"),
     };
     print(format!("{listing}\n"))?;
-    damage.iter().for_each(|error| remark(&error.to_string()));
+    for error in damage {
+        remark(&error.to_string());
+    }
     Err(Failure::Other(failure))
 }
 

@@ -1,4 +1,4 @@
-//! Downloads a backup from the first node that answers.
+//! Downloads a backup from the first node that responds.
 
 use std::io::{self, Read};
 use std::sync::mpsc::{sync_channel, Receiver};
@@ -17,7 +17,7 @@ use crate::commands::target::Target;
 use crate::failure::Failure;
 
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pieces that may wait for their reader. A piece is what one read of the socket has returned, which is below 512 KiB.
+/// This many pieces may wait for their reader. A piece is what one read of the socket has returned, which is below 512 KiB.
 const WAITING_PIECES_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct Nodes {
     pub targets: Vec<Target>,
     pub credentials: Credentials,
     pub idle_timeout: Duration,
-    /// The newest one that they may send.
+    /// The newest format that the nodes may send.
     pub format: BackupFormat,
 }
 
@@ -69,6 +69,7 @@ impl Nodes {
                 }
                 write(&piece)
             }));
+            // The reader sees the end of its input only once the channel is closed.
             drop(sender);
             let result = reader.join().expect("reading a backup does not panic");
             if has_reader_failed && result.is_err() {

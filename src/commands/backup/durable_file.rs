@@ -29,6 +29,7 @@ pub(super) fn save_as<T>(
     let out = File::create_new(&partial).map_err(failed_at(&partial))?;
     let saved = write_durably(&partial, &out, write).and_then(|written| {
         fs::rename(&partial, file).map_err(failed_at(file))?;
+        // The new name is durable only once its directory is synced.
         File::open(parent(file)).and_then(|dir| dir.sync_all()).map_err(failed_at(file))?;
         Ok(written)
     });
@@ -53,7 +54,8 @@ fn write_durably<T>(
         let syncer = scope.spawn(move || requested.iter().try_for_each(|()| sync_step(file)));
         let written = write(name, &mut SyncedFile { file, unsynced_bytes: 0, sync_requests });
         // The kernel reports a lost write only once, so the last sync would not repeat this error.
-        syncer.join().expect("syncing does not panic").map_err(failed_at(name))?;
+        let synced = syncer.join().expect("syncing does not panic");
+        synced.map_err(failed_at(name))?;
         written
     })?;
     file.sync_all().map_err(failed_at(name))?;

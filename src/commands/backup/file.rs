@@ -43,7 +43,7 @@ fn copy_verified(nodes: &Nodes, out_name: &Path, mut out: impl Write) -> Result<
     Ok(verified)
 }
 
-/// The error names the place of the damage.
+/// Verifies a file, and prints what it contains. The error names the place of the damage.
 pub fn check(file: &Path) -> Result<(), Failure> {
     let scratch_dir = std::env::temp_dir();
     let report = match Input::open(file, &scratch_dir)? {
@@ -93,11 +93,16 @@ impl Verified {
 }
 
 /// Hashes what is read through it.
-struct Hashing<'h, R>(R, &'h mut Sha256);
+struct HashingReader<'h, R> {
+    source: R,
+    hash: &'h mut Sha256,
+}
 
-impl<R: Read> Read for Hashing<'_, R> {
+impl<R: Read> Read for HashingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).inspect(|count| self.1.update(&buffer[..*count]))
+        let count = self.source.read(buffer)?;
+        self.hash.update(&buffer[..count]);
+        Ok(count)
     }
 }
 
@@ -116,11 +121,12 @@ fn verify_input(name: &Path, input: BackupInput) -> Result<Verified, Failure> {
     }
     // The hash of a compressed file is not that of its content.
     let mut file_hash = Sha256::default();
-    let content = verify(name, Decompressed::of_file(Hashing(stored, &mut file_hash)))?;
+    let hashed = HashingReader { source: stored, hash: &mut file_hash };
+    let content = verify(name, Decompressed::of_file(hashed))?;
     Ok(Verified { file_hash: file_hash.digest(), ..content })
 }
 
-/// Lines of `name: value`.
+/// Describes a backup in lines of `name: value`.
 pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> Vec<String> {
     let BackupHeader { cluster_id, node, version, revision, created_ms, omitted, .. } = header;
     let BackupSummary { keys, bytes, sha256, credentials } = summary;

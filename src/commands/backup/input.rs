@@ -17,7 +17,7 @@ use crate::etcd_layout::Layout;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, take_stdin};
 
-/// Ends a pipe that has no end before it fills a large disk. etcd advises against more than 8 GiB.
+/// This limit stops an endless pipe before it fills a large disk. etcd advises against more than 8 GiB.
 const PIPE_BYTES_MAX: u64 = 128 << 30;
 
 pub enum Input {
@@ -27,10 +27,10 @@ pub enum Input {
 
 pub struct BackupInput {
     reader: Box<dyn Read>,
-    /// This is 0 for a pipe.
+    /// The size of the file, or 0 for a pipe.
     bytes: u64,
     pub packing: Packing,
-    /// This is so for a full backup from an archive.
+    /// A full backup from an archive is compressed.
     pub is_compressed: bool,
 }
 
@@ -46,7 +46,7 @@ impl BackupInput {
 }
 
 impl Input {
-    /// Also returns its name for messages.
+    /// Returns the name of the input for messages, and the input.
     pub fn open<'a>(file: &'a Path, scratch_dir: &Path) -> Result<(&'a Path, Self), Failure> {
         if is_data_directory(file) {
             if Layout::of(file).database().is_dir() {
@@ -74,6 +74,7 @@ impl Input {
         let is_etcd = is_database(&magic);
         let packing = Packing::of(&magic);
         let is_compressed = is_compressed(&magic);
+        // A pipe cannot be rewound, so the bytes that were read are put back in front of it.
         let reader = Box::new(Cursor::new(magic).chain(reader));
         if !is_etcd {
             return Ok((name, Self::Backup(BackupInput { reader, bytes, packing, is_compressed })));

@@ -156,9 +156,9 @@ impl PutArgs {
             None => Condition::Always,
         };
         if let Some(expiry) = self.ttl.map(Expiry::Ttl).or(self.lease.map(Expiry::Lease)) {
-            let answer = cluster.put_leased(self.key.as_bytes(), value, expiry, condition).await?;
-            let text = format!("stored at revision {} with lease {}", answer.revision, answer.lease);
-            return self.cluster.output.print(&text, &answer);
+            let response = cluster.put_leased(self.key.as_bytes(), value, expiry, condition).await?;
+            let text = format!("stored at revision {} with lease {}", response.revision, response.lease);
+            return self.cluster.output.print(&text, &response);
         }
         let revision = cluster.put_if(self.key.as_bytes(), value, condition).await?;
         self.cluster.output.print(&format!("stored at revision {revision}"), &json!({ "revision": revision }))
@@ -180,7 +180,10 @@ fn read_value() -> Result<Vec<u8>, Failure> {
         remark("type the value, then press Ctrl-D");
     }
     let mut value = Vec::new();
-    match take_stdin().and_then(|input| input.take(VALUE_BYTES_MAX_MAX as u64 + 1).read_to_end(&mut value)) {
+    // One byte beyond the limit shows that the value is too large.
+    let read =
+        take_stdin().and_then(|input| input.take(VALUE_BYTES_MAX_MAX as u64 + 1).read_to_end(&mut value));
+    match read {
         Ok(..=VALUE_BYTES_MAX_MAX) => Ok(value),
         Ok(_) => Err(Failure::Other(format!(
             "the value is too large: no node accepts over {VALUE_BYTES_MAX_MAX} bytes"
@@ -207,23 +210,23 @@ impl DelArgs {
             if self.in_batches {
                 return delete_in_batches(cluster, self.key.as_bytes(), self.cluster.output).await;
             }
-            let answer = cluster.delete_prefix(self.key.as_bytes()).await.map_err(suggest_batches)?;
-            if answer.deleted == 0 {
+            let response = cluster.delete_prefix(self.key.as_bytes()).await.map_err(suggest_batches)?;
+            if response.deleted == 0 {
                 explain_no_match(self.key.as_bytes());
             }
-            let text = format!("deleted {} at revision {}", count_keys(answer.deleted), answer.revision);
-            return self.cluster.output.print(&text, &answer);
+            let text = format!("deleted {} at revision {}", count_keys(response.deleted), response.revision);
+            return self.cluster.output.print(&text, &response);
         }
         let condition = self.if_revision.map_or(Condition::Always, Condition::Revision);
-        let answer = cluster.delete_if(self.key.as_bytes(), condition).await?;
-        if !answer.deleted {
+        let response = cluster.delete_if(self.key.as_bytes(), condition).await?;
+        if !response.deleted {
             explain_missing_key("del", self.key.as_bytes());
         }
-        let text = match answer.deleted {
-            true => format!("deleted at revision {}", answer.revision),
+        let text = match response.deleted {
+            true => format!("deleted at revision {}", response.revision),
             false => "the key did not exist".to_owned(),
         };
-        self.cluster.output.print(&text, &answer)
+        self.cluster.output.print(&text, &response)
     }
 }
 

@@ -78,7 +78,7 @@ impl LeaseArgs {
             Action::KeepAlive(LeaseName { id }) => {
                 let mut retry_policy = self.cluster.retry_policy();
                 loop {
-                    let renewed = retry_policy.ask(async || cluster.keep_alive(id).await).await?;
+                    let renewed = retry_policy.retry(async || cluster.keep_alive(id).await).await?;
                     let Lease { ttl_ms, .. } = renewed.ok_or_else(|| ended(id))?;
                     tokio::time::sleep(Duration::from_millis(ttl_ms / RENEWALS_PER_TTL)).await;
                 }

@@ -80,7 +80,7 @@ pub fn token_rules(flags: &Flags, unmet: &mut Vec<Failure>) -> Result<TokenRules
     }
 }
 
-/// The address from which to call peers. As in etcd, it is the first advertised IP address that other machines can reach.
+/// Returns the address from which to call peers. As in etcd, it is the first advertised IP address that other machines can reach.
 pub fn source_ip(flags: &Flags) -> Option<IpAddr> {
     let by_gate = gate(flags, LOCAL_ADDRESS_GATE).or_else(|| gate(flags, ALPHA_GATES));
     if !by_gate.unwrap_or(flags.has("set-member-localaddr")) {
@@ -147,7 +147,7 @@ fn unmet_by_tls(flags: &Flags, clients: Option<&CertificateRules>) -> Vec<Failur
     unmet
 }
 
-/// The last value of a gate counts.
+/// Returns whether a feature gate is on, if the flag names it. Its last value counts.
 fn gate(flags: &Flags, wanted: &str) -> Option<bool> {
     let items = flags.list("feature-gates");
     items

@@ -1,4 +1,4 @@
-//! Whose data are in the directory that etcd's flags name.
+//! Finds out whose data is in the directory that etcd's flags name.
 //!
 //! Invariant: of etcd's data and its own, the node never serves one while the other may be the newer.
 
@@ -27,7 +27,7 @@ pub enum Content {
     OfMember(KnownMember),
 }
 
-/// Changes nothing.
+/// Returns what the directory contains, and changes nothing in it.
 ///
 /// # Errors
 /// If the directory is in doubt, or etcd's data cannot be used.

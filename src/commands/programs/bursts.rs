@@ -58,12 +58,12 @@ impl<'a> Bursts<'a> {
         mut retry_policy: RetryPolicy,
         splay: Duration,
     ) -> Result<Self, Failure> {
-        let watch = retry_policy.ask(async || keys.begin(cluster, options).await).await?;
+        let watch = retry_policy.retry(async || keys.begin(cluster, options).await).await?;
         Ok(Self { watch, cluster, keys, options, retry_policy, splay })
     }
 
     pub async fn next(&mut self, revisions_max: u64) -> Result<Burst, Failure> {
-        let mut events = match self.retry_policy.ask(async || self.watch.next().await).await {
+        let mut events = match self.retry_policy.retry(async || self.watch.next().await).await {
             Err(error) if self.may_start_over(&error) => {
                 remark(&format!("starting over, because changes were missed: {error}"));
                 *self =

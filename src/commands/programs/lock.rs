@@ -22,11 +22,11 @@ use crate::commands::programs::stopping::{Policy, Stop};
 use crate::commands::programs::supervisor::{exit_with, to_command, Outcome, Supervisor};
 use crate::failure::{Failure, EXIT_NOT_FOUND};
 
-/// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.
+/// These three times are fractions of the TTL. The last tenth is a margin for slow clocks and late timers.
 const RENEW_AT: f64 = 0.2;
 const TERMINATE_AT: f64 = 0.7;
 const KILL_AT: f64 = 0.9;
-/// Between SIGTERM and SIGKILL. It is short, because the next holder may already run if the lock was taken away.
+/// SIGKILL follows SIGTERM after at most this time. It is short, because the next holder may already run if the lock was taken away.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// As in timeout(1), these are codes that commands rarely use.
@@ -123,18 +123,19 @@ impl Holder<'_> {
     async fn run_command(&self) -> Result<(), Failure> {
         // From here on, a signal releases the lock instead of leaving it to its TTL.
         let mut supervisor = Supervisor::new(Policy::Job { grace: self.args.grace })?;
-        // Nothing tells how old the answer to the lock request is.
+        // Nothing tells how old the response to the lock request is.
         if let Err(reason) = supervisor.between_runs(async { Ok(self.renew().await) }).await? {
             remark(&self.describe_loss(&reason));
             return Err(Failure::Exit(EXIT_LOST));
         }
         let mut command = to_command(&self.args.command);
-        // Not `VAULTDB_…`: those variables are settings.
+        // The names do not begin with `VAULTDB_`, because such variables are settings.
         command.env("VAULT_FENCE", self.lock.fence.to_string());
         let program = supervisor.start(&mut command, None, "VAULT_LEASE", &self.lock.lease.to_string())?;
         match program.supervise(self.hold()).await {
             Outcome::Exited(code) => exit_with(code),
             Outcome::Interrupted(report) => {
+                // The process must not exit before the loss is printed.
                 let _ = report.await;
                 Err(Failure::Exit(EXIT_LOST))
             }
@@ -151,15 +152,17 @@ impl Holder<'_> {
         let deadline = self.time(KILL_AT).min(Instant::now() + STOP_TIME_MAX);
         // The report cannot wait for the job of another user to end, and the signals cannot wait for a full pipe.
         let loss = self.describe_loss(&reason);
-        (Stop::By(deadline), spawn_blocking(move || remark(&loss)))
+        let report = spawn_blocking(move || remark(&loss));
+        (Stop::By(deadline), report)
     }
 
     fn describe_loss(&self, reason: &str) -> String {
         format!("lost the lock {}: {reason}", show_key(self.args.name.as_bytes()))
     }
 
-    fn time(&self, share: f64) -> Instant {
-        self.renewed.get() + self.args.ttl.mul_f64(share)
+    /// Returns the time at which this fraction of the TTL has passed since the last renewal.
+    fn time(&self, fraction: f64) -> Instant {
+        self.renewed.get() + self.args.ttl.mul_f64(fraction)
     }
 
     async fn keep_renewing(&self) -> String {
@@ -195,12 +198,12 @@ impl Holder<'_> {
     async fn key_lost(&self) -> String {
         let mut forbidden_since = None;
         while let Err(error) = self.watch_key(&mut forbidden_since).await {
-            let has_lasted =
-                |since: &mut Instant| since.elapsed() >= self.args.ttl.mul_f64(TERMINATE_AT - RENEW_AT);
-            if error.code() == Some("forbidden")
-                && has_lasted(forbidden_since.get_or_insert_with(Instant::now))
-            {
-                return format!("its key can no longer be read: {error}");
+            if error.code() == Some("forbidden") {
+                let since = forbidden_since.get_or_insert_with(Instant::now);
+                // The rights get as much time to return as a renewal gets to succeed.
+                if since.elapsed() >= self.args.ttl.mul_f64(TERMINATE_AT - RENEW_AT) {
+                    return format!("its key can no longer be read: {error}");
+                }
             }
             // The cluster may have withdrawn, which ends its leases. The next regular renewal could be far off.
             if error.code() == Some("wrong_cluster") {
@@ -213,6 +216,7 @@ impl Holder<'_> {
         "its key was deleted".into()
     }
 
+    /// Returns once the key of the lock is gone. The watch begins before the read, so no delete falls between them.
     async fn watch_key(&self, forbidden_since: &mut Option<Instant>) -> Result<(), RequestError> {
         let key = [self.args.name.as_bytes(), format!("/{}", self.lock.lease).as_bytes()].concat();
         let mut watch = self.cluster.watch_key(&key, WatchOptions::default()).await?;

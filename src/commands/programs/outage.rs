@@ -43,11 +43,12 @@ impl RetryPolicy {
         }
     }
 
-    pub async fn ask<T>(
+    /// Repeats a request until it succeeds, or fails in a way that waiting does not help.
+    pub async fn retry<T>(
         &mut self,
         mut request: impl AsyncFnMut() -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
-        let mut told = None;
+        let mut reported = None;
         let mut refusals = Refusals::default();
         loop {
             let result = request().await;
@@ -64,14 +65,15 @@ impl RetryPolicy {
                     return Err(error);
                 }
             }
-            if told.replace(awaited) != Some(awaited) {
+            if reported != Some(awaited) {
+                reported = Some(awaited);
                 remark(&format!("waiting for {awaited}: {error} (retrying)"));
             }
             sleep(RETRY_PAUSE).await;
         }
     }
 
-    /// Returns `None` if the error is final.
+    /// Returns what the command waits for after this error, or `None` if the error is final.
     fn awaited_after(self, error: &RequestError) -> Option<&'static str> {
         let awaits_renewal = self.has_renewable_credentials && self.has_succeeded;
         match error.code() {
@@ -98,7 +100,7 @@ impl Refusals {
     }
 }
 
-/// A refusal such as `forbidden` does not end by itself.
+/// Returns whether an error may end by itself. A refusal such as `forbidden` does not.
 pub fn is_outage(error: &RequestError) -> bool {
     match error.failures.last().map(|failure| &failure.kind) {
         Some(ErrorKind::Status { status, code: Some(_), .. }) => matches!(status, 408 | 421 | 429 | 500..),

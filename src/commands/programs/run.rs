@@ -123,7 +123,9 @@ impl RunArgs {
                 remark(&format!("the command keeps its environment variables: {TOO_LARGE}"));
                 continue;
             };
-            neighbors_warning(prefix, &items).inspect(|warning| remark(warning));
+            if let Some(warning) = neighbors_warning(prefix, &items) {
+                remark(&warning);
+            }
             match self.convert(prefix, items) {
                 variables if variables == *current => {}
                 // The folder was probably moved or deleted by mistake.
@@ -138,7 +140,9 @@ impl RunArgs {
 
     fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Variables {
         let (variables, left_out) = self.variables.convert(prefix, items);
-        left_out.iter().for_each(|sentence| remark(sentence));
+        for sentence in left_out {
+            remark(&sentence);
+        }
         variables
     }
 }
@@ -155,7 +159,7 @@ async fn read(
 ) -> Result<Option<Vec<Item>>, RequestError> {
     let mut listings = 1;
     loop {
-        match retry_policy.ask(async || list(cluster, prefix).await).await {
+        match retry_policy.retry(async || list(cluster, prefix).await).await {
             Err(error) if error.code() == Some("compacted") && listings < LISTINGS_MAX => listings += 1,
             result => return result,
         }

@@ -31,7 +31,7 @@ pub enum Policy {
 }
 
 impl Policy {
-    /// Whether this signal asks the supervisor itself to end.
+    /// Returns whether this signal asks the supervisor itself to end.
     pub fn ends_at(self, signal: Signal) -> bool {
         STOP_SIGNALS.contains(&signal) || (self == Self::Hook && signal == Signal::HUP)
     }
@@ -140,7 +140,7 @@ impl Stopping {
         }
     }
 
-    /// Whether the command's own request has ended the run. Otherwise the exit code of the program counts.
+    /// Returns whether the command's own request has ended the run. Otherwise the exit code of the program counts.
     pub fn is_interrupted(&self) -> bool {
         self.deadline.is_some() || (self.requested_at.is_some() && self.signalled_at.is_none())
     }
@@ -161,7 +161,7 @@ impl Stopping {
         }
     }
 
-    /// Many servers take a second request to stop as "at once".
+    /// Sends SIGTERM unless all processes were told to stop already. Many servers take a second request to mean "stop at once".
     fn terminate_once(&mut self) -> Vec<Action> {
         match self.are_all_told {
             true => vec![],

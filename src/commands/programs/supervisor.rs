@@ -90,6 +90,7 @@ impl Supervisor {
             if let Some(signal) = self.stop {
                 return Err(Failure::Exit(EXIT_SIGNALLED + signal.as_raw()));
             }
+            // Processes that an earlier run has left behind would otherwise stay as zombies.
             reap().for_each(drop);
             tokio::select! {
                 biased;
@@ -218,7 +219,7 @@ fn reap() -> impl Iterator<Item = (Pid, i32)> {
     })
 }
 
-/// Orphans become children of this process, so each descendant is below one of its children.
+/// Returns the groups of this process's descendants. Orphans become its children, so each descendant is below one of its children.
 fn descendant_groups(except: &HashSet<Pid>) -> HashSet<Pid> {
     let own = std::process::id().cast_signed();
     groups_below(|child| {
@@ -226,7 +227,7 @@ fn descendant_groups(except: &HashSet<Pid>) -> HashSet<Pid> {
     })
 }
 
-/// Takes the program and its arguments.
+/// `words` are the program and its arguments. They must not be empty.
 pub fn to_command(words: &[OsString]) -> Command {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);

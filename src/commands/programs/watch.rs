@@ -174,7 +174,7 @@ fn prepare(
     let (reader, mut writer) = io::pipe()?;
     let mut command = to_command(words);
     command.env("VAULT_EVENT", kind).env("VAULT_KEY", key).env("VAULT_REVISION", revision.to_string());
-    // The command need not read its input.
+    // A thread writes the input, because the command may never read it.
     thread::Builder::new().spawn(move || writer.write_all(input.as_bytes()))?;
     Ok((command, reader))
 }

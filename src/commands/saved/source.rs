@@ -77,7 +77,7 @@ pub struct FromArgs {
 }
 
 impl FromArgs {
-    /// `None` without `--from`.
+    /// Returns `None` without `--from`.
     pub async fn read(&self, bounds: &KeyBounds) -> Result<Option<SortedKeys>, Failure> {
         let Some(source) = &self.from else { return Ok(None) };
         Ok(Some(self.archive.read(source, self.to, bounds).await?.keys))
@@ -99,7 +99,7 @@ pub struct ArchiveArgs {
 
 pub struct SavedState {
     pub keys: SortedKeys,
-    /// A snapshot of etcd has none.
+    /// A snapshot of etcd has no cluster id.
     pub cluster_id: Option<String>,
     /// Whether the source has other moments, too.
     pub is_archive: bool,
@@ -172,13 +172,14 @@ fn check_is_past(saved: &SortedKeys, current: &SortedKeys) -> Result<(), Failure
     Ok(())
 }
 
-/// The outer error is that of the archive.
+/// Reads the chosen keys from an archive. Only the outer error is that of the archive.
 async fn replay(
     source: &mut Source,
     bounds: &KeyBounds,
 ) -> Result<Result<SavedState, Failure>, RestoreError> {
     let plan = source.plan().await?;
-    let (progress, (sender, mut steps)) = (progress::of_total_bytes("reading", plan.bytes()), channel(1));
+    let progress = progress::of_total_bytes("reading", plan.bytes());
+    let (sender, mut steps) = channel(1);
     let collect = async move {
         let mut reading = Reading::new(bounds)?;
         while let Some(step) = steps.recv().await {
@@ -188,7 +189,7 @@ async fn replay(
     };
     let (sent, reading) = tokio::join!(source.send(&plan, sender, |bytes| progress.inc(bytes)), collect);
     sent?;
-    Ok(reading.and_then(|reading| Reading { revision: plan.revision, ..reading }.finish(true)))
+    Ok(reading.and_then(|reading| Reading { revision: plan.revision, is_archive: true, ..reading }.finish()))
 }
 
 fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
@@ -212,18 +213,19 @@ fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
             pieces.try_for_each(|piece| reading.take_piece(piece.map_err(failed)?))?;
         }
     }
-    reading.finish(false)
+    reading.finish()
 }
 
 struct Reading {
     spool: Spool,
     revision: Revision,
     cluster_id: Option<String>,
+    is_archive: bool,
 }
 
 impl Reading {
     fn new(bounds: &KeyBounds) -> Result<Self, Failure> {
-        Ok(Self { spool: Spool::new(bounds)?, revision: 0, cluster_id: None })
+        Ok(Self { spool: Spool::new(bounds)?, revision: 0, cluster_id: None, is_archive: false })
     }
 
     fn take(&mut self, step: RestoreStep) -> Result<(), Failure> {
@@ -258,7 +260,8 @@ impl Reading {
                 ));
             }
             Piece::Header(header) => {
-                (self.revision, self.cluster_id) = (header.revision, Some(header.cluster_id))
+                self.revision = header.revision;
+                self.cluster_id = Some(header.cluster_id);
             }
             Piece::Block(records) => {
                 for (key, state) in records {
@@ -270,7 +273,8 @@ impl Reading {
         Ok(())
     }
 
-    fn finish(self, is_archive: bool) -> Result<SavedState, Failure> {
-        Ok(SavedState { keys: self.spool.finish(self.revision)?, cluster_id: self.cluster_id, is_archive })
+    fn finish(self) -> Result<SavedState, Failure> {
+        let keys = self.spool.finish(self.revision)?;
+        Ok(SavedState { keys, cluster_id: self.cluster_id, is_archive: self.is_archive })
     }
 }

@@ -29,12 +29,12 @@ const GROWTH_MAX: u64 = 2;
 #[derive(Serialize)]
 struct Report {
     deleted: u64,
-    /// If not, a batch had an unknown outcome, and may have deleted further keys.
+    /// The count is not exact if a batch had an unknown outcome, because that batch may have deleted further keys.
     exact: bool,
     batches: u64,
-    /// The state before the first batch.
+    /// The revision before the first batch.
     began_at: Revision,
-    /// The state after the last batch.
+    /// The revision after the last batch.
     revision: Revision,
     /// Other clients have written these keys meanwhile.
     remaining: u64,
@@ -124,8 +124,9 @@ impl Deletion<'_> {
             Some(_) => return Err(StepError::Unexpected("a listing has a key outside its prefix")),
         };
         let mut counts = Vec::new();
-        for some in pieces.chunks(TXN_LIST_MAX) {
-            counts.extend(count(self.cluster, some).await?.0);
+        for chunk in pieces.chunks(TXN_LIST_MAX) {
+            let (chunk_counts, _revision) = count(self.cluster, chunk).await?;
+            counts.extend(chunk_counts);
         }
         self.plan.finish_split(pieces.into_iter().zip(counts).collect());
         Ok(())
@@ -137,7 +138,9 @@ impl Deletion<'_> {
             Ok(response) => response,
             Err(error) => {
                 // The pieces are deleted again in any case. If this attempt took effect, its keys are in no response.
-                self.report.exact &= !matches!(error, WriteError::Unknown(_));
+                if matches!(error, WriteError::Unknown(_)) {
+                    self.report.exact = false;
+                }
                 self.plan.shrink_below(batch);
                 return Err(StepError::Write(error));
             }
@@ -206,7 +209,7 @@ enum StepError {
 }
 
 impl StepError {
-    /// Returns `None` if waiting does not help.
+    /// Returns what the command waits for after this error, or `None` if waiting does not help.
     fn awaited(&self) -> Option<&'static str> {
         match self {
             StepError::Write(error) if lacks_space(error) && is_outage(cause(error)) => Some("space"),
@@ -231,7 +234,7 @@ impl From<RequestError> for StepError {
     }
 }
 
-/// Whether any endpoint has refused the write for lack of space. The others may be down, or fail in another way.
+/// Returns whether any endpoint has refused the write for lack of space. The others may be down, or fail in another way.
 pub fn lacks_space(error: &WriteError) -> bool {
     cause(error).failures.iter().any(|failure| matches!(failure.kind, ErrorKind::Status { status: 507, .. }))
 }

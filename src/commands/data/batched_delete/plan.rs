@@ -41,7 +41,8 @@ pub struct Batch {
 pub struct Plan {
     /// What is left to delete, with the number of keys in each piece. A split adds at most 257 pieces, and makes a prefix longer.
     pending: VecDeque<(Piece, u64)>,
-    /// It is 0 after a batch of one key has failed. That piece is then split, too, because it may have grown since its count.
+    /// The limit for the next batch. It is 0 after a batch of one key has failed. That piece is then split, too, because it may have
+    /// grown since its count.
     batch_keys_max: u64,
 }
 
@@ -75,6 +76,7 @@ impl Plan {
         for counted in pieces.into_iter().rev().filter(|(_, keys)| *keys > 0) {
             self.pending.push_front(counted);
         }
+        // With a limit of 0, a prefix of one key would be split for ever.
         self.batch_keys_max = self.batch_keys_max.max(1);
     }
 

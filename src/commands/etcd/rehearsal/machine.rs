@@ -131,11 +131,14 @@ pub fn check_addresses(report: &Report, setup: &EtcdSetup, config: &Config) {
             let is_taken = is_served || taken.iter().any(|other| overlap(own, *other));
             (!is_taken).then_some(own).ok_or(io::ErrorKind::AddrInUse.into())
         });
-        taken.extend(report.require(checked.map_err(|error| format!("cannot listen on {name}: {error}"))));
+        let checked = checked.map_err(|error| format!("cannot listen on {name}: {error}"));
+        if let Some(own) = report.require(checked) {
+            taken.push(own);
+        }
     }
 }
 
-/// The address at which the node would listen for this name.
+/// Returns the address at which the node would listen for this name.
 fn own_address(name: &str) -> io::Result<SocketAddr> {
     let own = name.to_socket_addrs()?.filter(|address| is_own(*address));
     own.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::AddrNotAvailable.into())

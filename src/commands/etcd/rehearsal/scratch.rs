@@ -23,7 +23,9 @@ impl Scratch {
             }
             None => env::temp_dir(),
         };
-        Ok(Self { path: tempfile::Builder::new().prefix("vaultdb-dry-run.").tempdir_in(parent)?.keep() })
+        let dir = tempfile::Builder::new().prefix("vaultdb-dry-run.").tempdir_in(parent)?;
+        // `TempDir` would try the removal only once.
+        Ok(Self { path: dir.keep() })
     }
 }
 

@@ -91,8 +91,15 @@ impl Rehearsal {
     /// Returns the expected outage if the data could be converted.
     async fn run(mut self) -> Option<Duration> {
         self.check_settings();
-        let copied = self.copy_data().await.map_err(|reason| self.report.unchecked(OF_THE_DATA, reason)).ok();
-        if self.check_ports(copied.as_ref().map(|copied| &copied.content)).await.is_none() {
+        let copied = match self.copy_data().await {
+            Ok(copied) => Some(copied),
+            Err(reason) => {
+                self.report.unchecked(OF_THE_DATA, reason);
+                None
+            }
+        };
+        let content = copied.as_ref().map(|copied| &copied.content);
+        if self.check_ports(content).await.is_none() {
             self.report.unchecked("certificates, ports and peers", AFTER_REFUSAL);
         }
         let outage = self.convert(copied?).await;
@@ -104,7 +111,9 @@ impl Rehearsal {
 
     fn check_settings(&self) {
         let Self { report, start: Start { config, .. }, .. } = self;
-        vaultdb_config::warnings(config).iter().for_each(|warning| report.different(warning));
+        for warning in vaultdb_config::warnings(config) {
+            report.different(warning);
+        }
         report.require(local_settings(config));
         if let Some(Memory { budget, .. }) = report.require(Memory::of(config)) {
             report.passed(format!(
@@ -134,9 +143,9 @@ impl Rehearsal {
             with_progress("downloading a snapshot", snapshot::download(args, flags, &scratch.path));
         let Snapshot { file, bytes, status } = downloaded.await?;
         peers::check_version(report, "this member", &status.version);
-        status.errors.iter().for_each(|alarm| {
-            report.different(format!("alarms are not kept, and etcd reports: {}", alarm.trim()))
-        });
+        for alarm in &status.errors {
+            report.different(format!("alarms are not kept, and etcd reports: {}", alarm.trim()));
+        }
 
         let layout = layout.clone();
         let content =
@@ -161,12 +170,16 @@ impl Rehearsal {
             None => advertised(flags, None).map(|peer_urls| Place { peer_urls, foreign: None }),
         })?;
         let setup = report.require(etcd_setup(flags, layout.clone(), place))?;
-        setup.unmet_flags.iter().for_each(|unmet| report.refused(unmet));
+        for unmet in &setup.unmet_flags {
+            report.refused(unmet);
+        }
         if setup.unmet_flags.is_empty() {
             report.passed("flags, and the files that they name");
         }
         if setup.tokens.jwt.is_some() {
-            JWT_DIFFERENCES.iter().for_each(|text| report.different(text));
+            for difference in JWT_DIFFERENCES {
+                report.different(difference);
+            }
         }
         // This is the only certificate of a client that the rehearsal sees.
         let given = args.access.credentials().ok().and_then(|given| given.cert);
@@ -177,7 +190,9 @@ impl Rehearsal {
         }
         machine::check_addresses(report, &setup, config);
         if let Some(data) = &setup.foreign {
-            source_ip(flags).into_iter().for_each(call_peers_from);
+            if let Some(ip) = source_ip(flags) {
+                call_peers_from(ip);
+            }
             with_progress("calling the other members", peers::check_peers(report, &setup, data)).await;
         }
         Some(())
@@ -193,15 +208,18 @@ impl Rehearsal {
             let _lock = DataDirLock::pin(&mut in_scratch.data_dir)?;
             convert_etcd(&in_scratch, Path::new("etcd's data"), &data.database)
         });
-        report.passed(report.require(converted.await)?.facts.join(", "));
+        let converted = report.require(converted.await)?;
+        report.passed(converted.facts.join(", "));
         let conversion_time = begun.elapsed();
         let converted_bytes = report.require(used_bytes(&scratch.path))?;
-        let store_bytes =
-            converted_bytes - report.require(used_bytes(&vaultdb_consensus::wal_dir(&scratch.path)))?;
+        let log_bytes = report.require(used_bytes(&vaultdb_consensus::wal_dir(&scratch.path)))?;
+        let store_bytes = converted_bytes - log_bytes;
+        // The scratch directory may be on the disk whose free space is measured next.
         drop(scratch);
 
         machine::check_space(report, layout, config, snapshot_bytes, converted_bytes);
-        if report.require(quota_bytes(flags))?.is_some_and(|quota| store_bytes > quota) {
+        let quota = report.require(quota_bytes(flags))?;
+        if quota.is_some_and(|quota| store_bytes > quota) {
             report.refused(format!(
                 "flag --quota-backend-bytes: the data takes {}, so writes would fail: raise it",
                 show_size(store_bytes)
@@ -224,7 +242,12 @@ fn read_data(layout: &Layout, snapshot: &fs::File) -> Result<Content, Failure> {
         });
         content_of_etcd(layout, opened)
     };
-    (1..READ_ATTEMPTS_MAX).fold(attempt(), |result, _| result.or_else(|_| attempt()))
+    for _ in 1..READ_ATTEMPTS_MAX {
+        if let Ok(content) = attempt() {
+            return Ok(content);
+        }
+    }
+    attempt()
 }
 
 /// The work runs on another thread, so that this one notices signals.
