@@ -328,7 +328,7 @@ impl WorkerHandle {
             None if self.state.options.mode.is_etcd() => (None, version::SAVED_ETCD_USERS),
             None => return None,
         };
-        let recent = self.state.store()?.history(false).ok()?.credentials();
+        let recent = self.state.store()?.history_without_waiting().ok()?.credentials();
         (self.cluster_version() >= needed).then_some((recent, secret))
     }
 

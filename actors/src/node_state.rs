@@ -168,15 +168,18 @@ impl NodeState {
     /// Returns the replica once it knows that the cluster has a history.
     pub async fn replica_with_history(&self, deadline: Instant) -> Result<&Arc<dyn Replica>, ReadError> {
         let replica = self.replica().ok_or(ReadError::Unavailable)?;
-        if replica.store().history(false).is_err() {
+        if replica.store().history_without_waiting().is_err() {
             // The history may have begun already, with this node lagging behind.
             replica.read_barrier(Consistency::Linearizable.into(), deadline).await?;
             let mut applied = replica.subscribe_applied();
             let until = deadline.min(Instant::now() + HISTORY_WAIT_MAX);
             // A timeout is ignored here, because the statement after the wait returns the proper error.
-            let _ =
-                timeout_at(until.into(), applied.wait_for(|_| replica.store().history(false).is_ok())).await;
-            replica.store().history(false)?;
+            let _ = timeout_at(
+                until.into(),
+                applied.wait_for(|_| replica.store().history_without_waiting().is_ok()),
+            )
+            .await;
+            replica.store().history_without_waiting()?;
         }
         Ok(replica)
     }

@@ -106,7 +106,7 @@ impl Context {
     /// Returns whether history is compacted whose space this node has not yet tried to free.
     pub fn is_freeing_space(&self) -> bool {
         let cleaned = self.cleaned_revision.load(Ordering::Relaxed);
-        self.store.history(false).is_ok_and(|history| history.span().oldest > cleaned)
+        self.store.history_without_waiting().is_ok_and(|history| history.span().oldest > cleaned)
     }
 
     pub fn site_of(&self, id: NodeId) -> Option<SiteClaim> {

@@ -39,7 +39,7 @@ pub async fn compact_history(
     let mut checked = None;
     loop {
         context.tick(CHECK_INTERVAL).await;
-        let Ok(history) = context.store.history(false) else { continue };
+        let Ok(history) = context.store.history_without_waiting() else { continue };
         let span = history.span();
         let by_client = history.is_compacted_by_client(unix_ms());
         drop(history);
@@ -104,7 +104,7 @@ pub async fn clean_history(context: Arc<Context>) {
 }
 
 fn span(context: &Context) -> Option<HistorySpan> {
-    context.store.history(false).ok().map(|history| history.span())
+    context.store.history_without_waiting().ok().map(|history| history.span())
 }
 
 async fn blocking<T: Send + 'static>(
@@ -112,7 +112,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Option<T> {
     let store = context.store.clone();
-    let done = spawn_blocking(move || work(&store.history(true)?)).await.ok()?;
+    let done = spawn_blocking(move || work(&store.history()?)).await.ok()?;
     if let Err(error) = &done {
         log::warn!("cannot compact the history: {error} (retrying)");
     }
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn only_the_disk_limits_what_a_client_keeps() {
         let store = store();
-        let history = store.history(true).expect("begun");
+        let history = store.history().expect("begun");
         let options = HistoryOptions { revisions_min: 0, bytes_max: 1, ..HistoryOptions::default() };
         let targets = |space| {
             let limits = Limits::new(options, 101, space, true);
@@ -246,7 +246,7 @@ mod tests {
         let store = store();
         let target = |deleted_from| {
             let limits = Limits::new(HistoryOptions::default(), 0, space(u64::MAX, deleted_from), false);
-            limits.by_space(&store.history(true).expect("begun")).expect("in memory")
+            limits.by_space(&store.history().expect("begun")).expect("in memory")
         };
         assert_eq!([None, Some(102), Some(100), Some(70)].map(target), [0, 0, 0, 101]);
     }
@@ -257,7 +257,7 @@ mod tests {
         let target = |revisions_min, bytes_max, expired| {
             let options = HistoryOptions { revisions_min, bytes_max, ..HistoryOptions::default() };
             let limits = Limits::new(options, expired, space(u64::MAX, None), false);
-            limits.by_settings(&store.history(true).expect("begun")).expect("in memory")
+            limits.by_settings(&store.history().expect("begun")).expect("in memory")
         };
         assert_eq!(target(10, 20_000_000, 0), 0);
         assert_eq!(target(10, 20_000_000, 50), 50);

@@ -19,7 +19,7 @@ pub async fn note_time(context: Arc<Context>, proposer: Arc<Proposer>) {
         context.tick(CHECK_INTERVAL).await;
         if context.is_leader()
             && context.store.applied().version >= version::CLOCK_JUMPS
-            && context.store.history(false).is_ok_and(|history| history.needs_reading(unix_ms()))
+            && context.store.history_without_waiting().is_ok_and(|history| history.needs_reading(unix_ms()))
         {
             let command = SharedCommand::new(Arc::new(Command::NoteTime { unix_ms: unix_ms() }));
             // After a failure, the next check comes to the same conclusion.

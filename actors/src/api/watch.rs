@@ -32,7 +32,7 @@ pub async fn watch(
         worker.shared_read_barrier(Consistency::Linearizable.into(), deadline).await?;
     }
     let mut table = watchers.table.lock();
-    let span = replica.store().history(false)?.span();
+    let span = replica.store().history_without_waiting()?.span();
     if request.start.is_some_and(|start| start < span.oldest) {
         return Err(Refusal::Compacted { oldest: span.oldest }.into());
     }

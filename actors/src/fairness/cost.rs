@@ -27,7 +27,8 @@ fn keys_of_txn(txn: &Txn, replica: &dyn Replica) -> u64 {
     let estimate = |keys: &KeySet| match keys {
         KeySet::One(_) => 1,
         KeySet::Range(bounds) => {
-            RANGE_KEYS_MIN + replica.store().history(false).map_or(0, |history| history.estimate_keys(bounds))
+            RANGE_KEYS_MIN
+                + replica.store().history_without_waiting().map_or(0, |history| history.estimate_keys(bounds))
         }
     };
     let written = txn.operations().map(|operation| match operation {

@@ -22,7 +22,7 @@ pub(crate) async fn read_history<T: Send + 'static>(
     deadline: Deadline,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
-    match replica.store().history(false).and_then(|history| read(&history)) {
+    match replica.store().history_without_waiting().and_then(|history| read(&history)) {
         Err(ReadFailure::NeedsDisk) => {}
         done => return Ok(done?),
     }
@@ -42,7 +42,7 @@ pub(crate) async fn scan_history<T: Send + 'static>(
     let guard = StopOnDrop { progress: Arc::default(), flow };
     let replica = replica.clone();
     let reported = guard.progress.clone();
-    let scan = run(permit, move || Ok(read(&replica.store().history(true)?.reporting(reported))?));
+    let scan = run(permit, move || Ok(read(&replica.store().history()?.reporting(reported))?));
     while_progressing(scan, || guard.progress.steps(), deadline).await
 }
 

@@ -115,7 +115,7 @@ async fn a_revision_that_is_being_read_in_parts_outlasts_a_compaction() {
     node.write("b").await;
     let revision = node.fake.store.revision();
     node.fake.commit(Command::Compact { revision });
-    let clean = || node.fake.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
+    let clean = || node.fake.store.history().unwrap().clean(revision, Cleanup::Always).unwrap();
     assert!(!clean());
     assert_eq!(next_revision(&mut watch).await.len(), KEYS - first);
     assert!(watch.next_until(revision).await.unwrap().is_empty());

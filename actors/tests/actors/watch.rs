@@ -40,7 +40,7 @@ fn delete(node: &TestNode, name: &str) -> Revision {
 
 fn compact_and_clean(node: &TestNode, revision: Revision) {
     node.fake.commit(Command::Compact { revision });
-    assert!(node.fake.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap());
+    assert!(node.fake.store.history().unwrap().clean(revision, Cleanup::Always).unwrap());
 }
 
 async fn read_until(watch: &mut Watch, last: Revision) -> WatchEvents {
@@ -60,7 +60,7 @@ async fn revisions_until(watch: &mut Watch, last: Revision) -> Vec<Revision> {
 /// What the history has for a request.
 fn stored_events(node: &TestNode, request: &WatchRequest) -> Vec<KeyEvent> {
     let (history, mut next, mut all) =
-        (node.fake.store.history(true).unwrap(), request.start.unwrap(), Vec::new());
+        (node.fake.store.history().unwrap(), request.start.unwrap(), Vec::new());
     let interest = if request.with_before { Interest::EventAndBefore } else { Interest::Event };
     while next <= node.fake.store.revision() {
         let read = history.events(next, |_| interest).unwrap();

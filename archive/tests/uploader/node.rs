@@ -114,8 +114,7 @@ impl Node {
     pub fn commit(&mut self, command: impl Into<Command>) -> Revision {
         let revision = self.fake.commit(command.into()).applied.revision;
         let mut keys = self.states.values().next_back().unwrap().clone();
-        for event in
-            self.fake.store.history(true).unwrap().events(revision, |_| Interest::Event).unwrap().events
+        for event in self.fake.store.history().unwrap().events(revision, |_| Interest::Event).unwrap().events
         {
             set(&mut keys, event.key, event.after);
         }

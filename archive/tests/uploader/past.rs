@@ -174,7 +174,7 @@ impl Past {
     }
 
     fn mark(&self) -> u64 {
-        self.node.fake.store.history(true).unwrap().mark(self.node.fake.store.revision()).unwrap().unwrap()
+        self.node.fake.store.history().unwrap().mark(self.node.fake.store.revision()).unwrap().unwrap()
     }
 
     async fn wait_full(&self) {

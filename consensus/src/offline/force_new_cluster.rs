@@ -188,7 +188,7 @@ impl Survivor {
         // Unapplied writes come on top. Applying them takes longer than the clock needs to pass their revisions.
         let old = OldState {
             revision: self.store.revision().saturating_add(self.skipped_revisions),
-            time_ms: self.store.history(false).map_or(0, |history| history.latest_ms()),
+            time_ms: self.store.history_without_waiting().map_or(0, |history| history.latest_ms()),
         };
         let jump = revision_jump(old, bump_revision, unix_ms())?;
         if self.facts.begun.is_none() {

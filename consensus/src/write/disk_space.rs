@@ -112,7 +112,7 @@ impl SpaceAdmission {
     async fn record_bytes(&self, ranges: Vec<KeyBounds>) -> Option<u64> {
         let store = self.context.store.clone();
         let measure = move || -> Result<u64, ReadFailure> {
-            let history = store.history(true)?;
+            let history = store.history()?;
             ranges.iter().map(|range| history.record_bytes(range)).sum()
         };
         spawn_blocking(measure).await.ok()?.ok()

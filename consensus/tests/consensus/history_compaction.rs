@@ -23,7 +23,7 @@ async fn a_regular_client_keeps_its_history_across_restarts_until_the_disk_needs
     let all = [0, 1, 2];
     let oldest = |cluster: &Cluster| cluster.nodes[0].store().stats().oldest_revision;
     let is_regular = |cluster: &Cluster| {
-        cluster.nodes[0].store().history(false).unwrap().is_compacted_by_client(unix_ms())
+        cluster.nodes[0].store().history_without_waiting().unwrap().is_compacted_by_client(unix_ms())
     };
     for _ in 0..3 {
         let revision = cluster.put_among(&all, "k", "v").await.applied.revision;

@@ -217,7 +217,7 @@ fn a_range_that_is_being_sent_outlasts_writes_and_a_compaction() {
         let unread = join_all(begin_ranges(&client, &request)).await;
         let revision = fill(server, 50..150, 1) as u64;
         server.fake.commit(Command::Compact { revision });
-        let clean = || server.fake.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
+        let clean = || server.fake.store.history().unwrap().clean(revision, Cleanup::Always).unwrap();
         assert!(!clean());
         for answer in unread {
             assert_bytes(answer, &expected, &request).await;

@@ -180,12 +180,19 @@ impl StateMachine {
 
     /// Returns a view of an earlier revision. It can be read for as long as the history has that revision.
     pub fn view_at(&self, revision: Revision) -> Result<View, ReadFailure> {
-        self.history(false)?.span().check(revision)?;
+        self.history_without_waiting()?.span().check(revision)?;
         Ok(View::of_history(revision, Arc::downgrade(&self.state)))
     }
 
-    /// Cheap. Unless `may_wait`, reads that need the disk or take long fail with [`ReadFailure::NeedsDisk`].
-    pub fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
+    /// Returns the history for a thread that may wait. This call is cheap, but the reads of the history may need the disk.
+    pub fn history(&self) -> Result<History<'_>, ReadFailure> {
+        let may_wait = true;
+        History::new(&self.state, may_wait)
+    }
+
+    /// Like [`StateMachine::history`], but reads that need the disk or take long fail with [`ReadFailure::NeedsDisk`].
+    pub fn history_without_waiting(&self) -> Result<History<'_>, ReadFailure> {
+        let may_wait = false;
         History::new(&self.state, may_wait)
     }
 

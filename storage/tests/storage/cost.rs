@@ -12,7 +12,7 @@ use vaultdb_kv::{Command, Interest, Key, KeyBounds, KeySet, Revision, Write};
 use vaultdb_storage::{ScanProgress, StateMachine, StoreOptions};
 
 use crate::common::follow::{begin, commit, copy, put, run, stage_sorted, start};
-use crate::common::history::{apply, delete_all, events, set, ALL, NEWEST};
+use crate::common::history::{apply, delete_all, events, open_history, set, ALL, NEWEST};
 use crate::common::store::{key, names, tiny, value};
 
 const KEYS: u64 = 20_000;
@@ -52,7 +52,7 @@ fn a_listing_before_a_delete_reads_each_block_of_events_once() {
     for reverse in [false, true] {
         let mut listed = 0;
         let accesses = accesses(&store, || {
-            let history = store.history(true).unwrap();
+            let history = store.history().unwrap();
             let scanned = history.scan(&KeyBounds::default(), 2, reverse, |stored| {
                 listed += u64::from(stored.value()? == "v");
                 Ok(true)
@@ -69,7 +69,7 @@ fn a_listing_finds_the_events_that_are_written_meanwhile() {
     let dir = tempfile::tempdir().unwrap();
     let store = StateMachine::open(dir.path(), tiny()).unwrap();
     apply(&store, &[NEWEST, set(0..1_000, "old"), set(0..1_000, "new")]);
-    let (history, mut listed) = (store.history(true).unwrap(), 0);
+    let (history, mut listed) = (store.history().unwrap(), 0);
     store.flush().unwrap();
     // The scan opens an iterator for every few hundred keys, so its later ones find changes that are newer than its first lookup.
     let scanned = history.scan(&KeyBounds::default(), 2, false, |stored| {
@@ -87,7 +87,7 @@ fn a_listing_finds_the_events_that_are_written_meanwhile() {
 /// The keys of all pages, as an undo reads them, and the records and events that were passed.
 fn diff_in_pages(store: &StateMachine, from: Revision, to: Revision) -> (Vec<Key>, u64) {
     let (progress, mut keys) = (Arc::new(ScanProgress::default()), Vec::new());
-    let history = store.history(true).unwrap().reporting(progress.clone());
+    let history = store.history().unwrap().reporting(progress.clone());
     loop {
         let rest = keys.last().map_or(ALL, |last| KeySet::Range(KeyBounds::default().after(last)));
         let (page, more) = history.diff(&rest, from, to, 128).unwrap();
@@ -171,7 +171,7 @@ fn a_standby_deletes_a_range_without_looking_up_its_keys() {
     let events = events(&store, 11).unwrap();
     assert!(events.iter().all(|event| event.before.as_ref().is_some_and(|old| old.value == "v")));
     assert_eq!(
-        store.history(true).unwrap().count(&KeyBounds::default(), 11).unwrap(),
+        store.history().unwrap().count(&KeyBounds::default(), 11).unwrap(),
         KEYS - deletes.len() as u64
     );
     assert!(events.into_iter().map(KeyChange::from).eq(deletes));
@@ -215,7 +215,7 @@ fn rare_large_values_do_not_pile_up_small_files() {
     let dir = tempfile::tempdir().unwrap();
     let (store, large) = (open(dir.path()), "v".repeat(1_000));
     let counts = (0..24).map(|round| {
-        store.history(true).unwrap().reclaim().unwrap();
+        store.history().unwrap().reclaim().unwrap();
         write_and_compact(&store, dir.path(), round, &large).len()
     });
     assert!(counts.max() < Some(20));
@@ -231,7 +231,8 @@ fn previous_values_of_busy_keys_come_from_memory_up_to_a_limit() {
         store.flush().unwrap();
         apply(&store, &[set([number], "new")]);
         // The event is in the write buffer, and nothing has read the old value from its file.
-        let read = |may_wait| store.history(may_wait)?.events(store.revision(), |_| Interest::EventAndBefore);
+        let read =
+            |may_wait| open_history(&store, may_wait)?.events(store.revision(), |_| Interest::EventAndBefore);
         let is_in_memory = read(false).is_ok();
         assert_eq!(read(true).unwrap().events[0].before.as_ref().unwrap().value, old);
         is_in_memory

@@ -158,8 +158,7 @@ fn times_begin_with_the_copy() {
     // It has the time of the leader's whole batch.
     timed(200, set([1], "refused"));
     run(&store, FollowStep::Apply { after: 10, until: 11, changes: vec![put(1, 11, "a")] });
-    let found =
-        [99, 100, 199, 200].map(|at| store.history(true).unwrap().revision_at(at, 300).map_err(refusal));
+    let found = [99, 100, 199, 200].map(|at| store.history().unwrap().revision_at(at, 300).map_err(refusal));
     assert_eq!(found, [Err(Refusal::Compacted { oldest: 10 }), Ok(Ok(10)), Ok(Ok(10)), Ok(Ok(11))]);
 }
 

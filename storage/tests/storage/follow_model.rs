@@ -126,7 +126,7 @@ impl Leader {
 }
 
 fn check(store: &StateMachine, source: &HistoryModel) {
-    let (history, copied_at) = (store.history(true).unwrap(), store.follow().copied_at);
+    let (history, copied_at) = (store.history().unwrap(), store.follow().copied_at);
     let HistorySpan { oldest, current } = history.span();
     if copied_at == 0 {
         return assert_eq!(state_at(store, current), Ok(State::new()));

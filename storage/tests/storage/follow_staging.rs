@@ -72,7 +72,7 @@ fn what_is_open_at_a_copy_keeps_its_state_or_fails() {
         copy(&store, 10, differences(10));
         stage_all(&store, 20, COPY, differences(20));
         let (frozen, of_history, history) =
-            (store.view().unwrap(), store.view_at(10).unwrap(), store.history(true).unwrap());
+            (store.view().unwrap(), store.view_at(10).unwrap(), store.history().unwrap());
         assert_eq!(values(&of_history), Ok(vec![10; KEYS as usize]));
         run(&store, commit(&store));
         let compacted = Refusal::Compacted { oldest: 20 };

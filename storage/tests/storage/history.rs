@@ -21,7 +21,7 @@ use crate::common::store::{at, key, open, tiny, transfer};
 const CHILD: &str = "VAULTDB_TEST_CLEANUP_CHILD";
 
 fn check(store: &StateMachine, model: &HistoryModel) {
-    let (history, oldest, current) = (store.history(true).unwrap(), model.oldest, model.current());
+    let (history, oldest, current) = (store.history().unwrap(), model.oldest, model.current());
     assert_eq!(history.span(), HistorySpan { oldest, current });
     assert!(store.leases().after(None).map(|lease| &lease.terms.id).eq(&model.leases));
     for id in &model.leases {
@@ -72,7 +72,7 @@ fn advance(store: &StateMachine, model: &mut HistoryModel, dice: &mut Dice) -> V
     for ((command, Applied { revision, result }), expected) in
         commands.iter().zip(apply(store, &commands)).zip(expected)
     {
-        let history = store.history(true).unwrap();
+        let history = store.history().unwrap();
         let answer = match result {
             ApplyResult::Txn(outcome) => {
                 Ok(Some(history.answer(txn_of(command).unwrap(), &outcome, revision, usize::MAX).unwrap().0))
@@ -135,7 +135,7 @@ fn history_equals_the_model() {
         check(&store, &model);
         assert_eq!(store.checkpoints().last(), replica.checkpoints().last(), "seed {seed}");
         let [size, replica_size] =
-            [&store, &replica].map(|store| store.history(true).unwrap().bytes_from(model.oldest).unwrap());
+            [&store, &replica].map(|store| store.history().unwrap().bytes_from(model.oldest).unwrap());
         assert_eq!(size, replica_size, "it decides how leases end");
     }
 }
@@ -258,12 +258,12 @@ fn times_of_an_upgraded_store_begin_with_a_reading_of_the_clock() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     apply(&store, &[set([1], "a"), BEGIN, Command::RaiseVersion { to: version::CLOCK_JUMPS }]);
-    assert!(store.history(true).unwrap().needs_reading(100));
+    assert!(store.history().unwrap().needs_reading(100));
     let mistake = Command::Timed { unix_ms: 200, command: delete_all().into() };
     apply(&store, &[Command::NoteTime { unix_ms: 100 }, mistake]);
     store.flush().unwrap();
     let store = reopen(store, dir.path());
-    let history = store.history(true).unwrap();
+    let history = store.history().unwrap();
     let found = [99, 100, 199, 200].map(|time_ms| history.revision_at(time_ms, 300).map_err(refusal));
     assert_eq!(found, [Err(Refusal::Compacted { oldest: 2 }), Ok(Ok(2)), Ok(Ok(2)), Ok(Ok(3))]);
     assert!(!history.needs_reading(300));
@@ -303,7 +303,7 @@ fn reads_and_deletes_are_limited() {
     );
     assert_eq!(get(&store, Get::new(ALL), 20 << 20).err(), Some(Refusal::AnswerTooLarge));
     assert_eq!(get(&store, Get { limit: Some(1), ..Get::new(ALL) }, 20 << 20).unwrap().count, 17);
-    let read = store.history(true).unwrap().events(2, |_| Interest::Event).unwrap();
+    let read = store.history().unwrap().events(2, |_| Interest::Event).unwrap();
     assert_eq!((read.events.len(), read.next), (16, 3), "one whole revision");
     let deleted = apply(&store, &[NEWEST, delete_all()]).remove(1).result;
     assert!(matches!(deleted, ApplyResult::Txn(outcome) if outcome.steps == [1, 17]));
@@ -313,7 +313,7 @@ fn reads_and_deletes_are_limited() {
 fn a_scan_reports_progress_and_can_be_stopped() {
     let (store, progress) = (StateMachine::in_memory(tiny()), Arc::new(ScanProgress::default()));
     apply(&store, &[BEGIN, set(0..1_000, "v")]);
-    let diff = || store.history(true).unwrap().reporting(progress.clone()).diff(&ALL, 1, 2, 1);
+    let diff = || store.history().unwrap().reporting(progress.clone()).diff(&ALL, 1, 2, 1);
     assert!(diff().is_ok() && progress.steps() > 0);
     progress.stop();
     assert!(matches!(diff(), Err(ReadFailure::TimedOut)));

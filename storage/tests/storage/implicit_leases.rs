@@ -141,7 +141,7 @@ fn a_view_and_the_history_keep_the_terms_of_a_lease_that_has_ended() {
             [None, Some(id(2)), Some(id(3))].map(page),
             [vec![terms(1), terms(2)], vec![terms(3)], vec![]]
         );
-        let events = store.history(true).unwrap().events(2, |_| Interest::Event).unwrap().events;
+        let events = store.history().unwrap().events(2, |_| Interest::Event).unwrap().events;
         let created = events.into_iter().filter_map(|event| Some(*event.new_lease?));
         assert_eq!(Vec::from_iter(created), [1, 2, 3, 4].map(terms));
     }

@@ -26,7 +26,7 @@ pub fn listing_bytes(store: &StateMachine) -> u64 {
     store.flush().unwrap();
     let read = || proc_number("/proc/thread-self/io", "rchar:");
     let before = read();
-    store.history(true).unwrap().scan(&KeyBounds::default(), store.revision(), false, |_| Ok(true)).unwrap();
+    store.history().unwrap().scan(&KeyBounds::default(), store.revision(), false, |_| Ok(true)).unwrap();
     read() - before
 }
 
@@ -83,7 +83,7 @@ fn events_in_files_have_the_replaced_values() {
             [set([4], noise(99, 800)), Command::Compact { revision: oldest }, set([0, 1, 2, 1, 4], "v")];
         let answers = apply(&store, &[&first[..], &[NEWEST], &overwrites(5)].concat());
         let states: Vec<_> = (oldest..=store.revision()).map(|at| state_at(&store, at).unwrap()).collect();
-        let history_bytes = store.history(true).unwrap().bytes_from(oldest).unwrap();
+        let history_bytes = store.history().unwrap().bytes_from(oldest).unwrap();
         (answers, states, events(&store, oldest).unwrap(), history_bytes, store.checkpoints().pop())
     });
     assert_eq!(files, memory);
@@ -95,7 +95,7 @@ fn a_conversion_goes_on_after_restarts_and_snapshots_and_changes_nothing() {
     let (mut store, expected) = (open(dirs[0].path()), StateMachine::in_memory(tiny()));
     let both = |store: &StateMachine, commands: &[Command]| {
         assert_eq!(apply(store, commands), apply(&expected, commands));
-        let oldest = expected.history(true).map_or(0, |history| history.span().oldest);
+        let oldest = expected.history().map_or(0, |history| history.span().oldest);
         assert_eq!(events(store, oldest), events(&expected, oldest));
         assert_eq!(state_at(store, store.revision()), state_at(&expected, store.revision()));
         assert_eq!(store.checkpoints().last(), expected.checkpoints().last());

@@ -100,7 +100,7 @@ fn a_revocation_finds_its_keys_wherever_they_are() {
         let one_by_one = batch.chunks(1).flat_map(|command| apply(&expected, command));
         assert_eq!(apply(store, batch), Vec::from_iter(one_by_one));
         assert_eq!(store.checkpoints().last(), expected.checkpoints().last());
-        let keys = store.history(true).unwrap().lease_keys(id, None, usize::MAX).unwrap();
+        let keys = store.history().unwrap().lease_keys(id, None, usize::MAX).unwrap();
         assert_eq!(
             (keys.len(), store.leases().key_count(id), store.stats().keys_estimate),
             (left, left, left as u64)

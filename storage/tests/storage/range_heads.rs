@@ -6,12 +6,12 @@ use vaultdb_kv::{version, Command, KeyBounds, KeySet, Revision};
 use vaultdb_storage::{ReadFailure, StateMachine, StoreOptions};
 
 use crate::common::follow;
-use crate::common::history::{apply, delete_all, set};
+use crate::common::history::{apply, delete_all, open_history, set};
 use crate::common::store::{key, mix, tiny};
 
 /// Reads as a transaction does that has left the state at `revision`.
 fn read(store: &StateMachine, get: Get, revision: Revision, may_wait: bool) -> Result<Found, ReadFailure> {
-    let (history, txn) = (store.history(may_wait)?, Operation::Get(get).into());
+    let (history, txn) = (open_history(store, may_wait)?, Operation::Get(get).into());
     let (mut answer, _) = history.answer(&txn, &history.decide(&txn)?, revision, 1 << 24)?;
     let (_, OpAnswer::Found(found)) = answer.results.remove(0) else { panic!("not found") };
     Ok(found)

@@ -55,7 +55,7 @@ fn a_compaction_at_a_large_delete_frees_its_values() {
         assert_eq!(count_events(&store), (KEYS, KEYS));
 
         apply(&store, &[COMPACT]);
-        let history = store.history(true).unwrap();
+        let history = store.history().unwrap();
         let counted_bytes = history.bytes_from(REPLACED_AT).unwrap();
         assert!(history.holds_more(REPLACED_AT, ALL_BYTES / 4).unwrap());
         assert!(clean(&store, Cleanup::IfLarge));
@@ -81,7 +81,7 @@ fn later_states_and_events_stay_whole_also_after_a_restart_and_in_a_snapshot() {
     let store = open(dir.path());
     apply(&store, &[NEWEST, fill(KEYS), set(0..KEYS, vec![1; 500]), set(0..9, "later"), COMPACT]);
     let read = |store: &StateMachine| {
-        let history = store.history(true).unwrap();
+        let history = store.history().unwrap();
         let diff = history.diff(&ALL, REPLACED_AT, REPLACED_AT + 1, 99).unwrap();
         let versions = history.versions(&key(0), REPLACED_AT + 1, 99).unwrap();
         (history.key_at(&key(0), REPLACED_AT).unwrap(), diff, versions)
@@ -107,7 +107,7 @@ fn a_read_of_the_state_before_is_refused_and_never_misses_keys() {
     let store = open(dir.path());
     let before = REPLACED_AT - 1;
     apply(&store, &[NEWEST, fill(KEYS), delete_all(), Command::Compact { revision: before }]);
-    let begun = store.history(true).unwrap();
+    let begun = store.history().unwrap();
     apply(&store, &[COMPACT]);
     assert!(clean(&store, Cleanup::Always));
     let failures = [
@@ -125,7 +125,7 @@ fn a_read_of_the_state_before_is_refused_and_never_misses_keys() {
 fn a_pin_of_the_revision_keeps_its_values() {
     let dir = tempfile::tempdir().unwrap();
     let store = compacted_at_delete(dir.path(), KEYS);
-    let pin = store.history(true).unwrap().pin(REPLACED_AT);
+    let pin = store.history().unwrap().pin(REPLACED_AT);
     assert!(!clean(&store, Cleanup::Always));
     assert_eq!(count_events(&store), (KEYS, KEYS));
     drop(pin);
@@ -145,7 +145,7 @@ fn a_cleanup_during_a_read_of_the_events_does_not_end_it() {
         has_before.push(event.before.is_some());
         true
     };
-    let history = store.history(true).unwrap();
+    let history = store.history().unwrap();
     history.visit_events(REPLACED_AT, 0..u32::MAX, |_, _| Interest::EventAndBefore, visit).unwrap();
     assert!(has_before.into_iter().eq((0..KEYS).map(|index| index == 0)));
 }

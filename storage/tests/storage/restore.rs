@@ -88,7 +88,7 @@ fn leases_follow_their_keys() {
     let store = open(dir.path());
     let known = store.leases();
     let describe = |lease: &Lease| {
-        let keys = store.history(true).unwrap().lease_keys(lease.terms.id, None, usize::MAX).unwrap();
+        let keys = store.history().unwrap().lease_keys(lease.terms.id, None, usize::MAX).unwrap();
         (lease.terms.id.get(), lease.terms.ttl.seconds(), lease.is_ending(), keys)
     };
     let expected = [

@@ -4,7 +4,7 @@ use vaultdb_kv::transaction::{Get, OpAnswer, Operation};
 use vaultdb_kv::{version, Command, KeyBounds, KeySet};
 use vaultdb_storage::{ReadFailure, StateMachine, StoreOptions};
 
-use crate::common::history::{apply, set};
+use crate::common::history::{apply, open_history, set};
 use crate::common::store::{key, mix};
 
 #[test]
@@ -25,7 +25,7 @@ fn short_ranges_are_never_stale() {
         let expected = Vec::from_iter(model.iter().filter(|(key, _)| keys.contains(key.as_bytes())));
         let txn = Operation::Get(Get { limit: Some(8), ..Get::new(keys) }).into();
         let read = |may_wait| {
-            let history = store.history(may_wait)?;
+            let history = open_history(&store, may_wait)?;
             history.answer(&txn, &history.decide(&txn)?, history.span().current, 1 << 20)
         };
         let (mut answer, _) = match read(false) {

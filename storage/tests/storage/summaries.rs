@@ -106,7 +106,7 @@ fn counts_and_sizes_equal_a_full_scan() {
 /// The records and events that a read passes.
 fn steps(store: &StateMachine, read: impl FnOnce(&History<'_>)) -> u64 {
     let progress = Arc::new(ScanProgress::default());
-    read(&store.history(true).unwrap().reporting(progress.clone()));
+    read(&store.history().unwrap().reporting(progress.clone()));
     progress.steps()
 }
 

@@ -39,7 +39,7 @@ fn set(names: impl IntoIterator<Item = String>, value_bytes: usize) -> Command {
 /// Also returns the records and events that it has passed.
 fn usage(store: &StateMachine, request: &UsageRequest) -> (UsageReport, u64) {
     let progress = Arc::new(ScanProgress::default());
-    let report = store.history(true).unwrap().reporting(progress.clone()).usage(request, NOW_MS).unwrap();
+    let report = store.history().unwrap().reporting(progress.clone()).usage(request, NOW_MS).unwrap();
     (report, progress.steps())
 }
 

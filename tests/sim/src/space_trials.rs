@@ -220,7 +220,7 @@ impl<'a> SpaceTrials<'a> {
         let leader = self.leader().await;
         let history_bytes = async |node: Consensus| {
             let store = node.store();
-            let history = store.history(true).ok()?;
+            let history = store.history().ok()?;
             history.bytes_from(history.span().oldest).ok()
         };
         let client = self.cluster.client(leader).expect("it leads");
@@ -353,7 +353,7 @@ impl<'a> SpaceTrials<'a> {
     }
 
     async fn span(&self, node: usize) -> HistorySpan {
-        let span = async |node: Consensus| node.store().history(true).map(|history| history.span()).ok();
+        let span = async |node: Consensus| node.store().history().map(|history| history.span()).ok();
         let client = self.cluster.client(node).expect("all nodes run");
         let span = client.ask(span).await.flatten();
         span.unwrap_or_else(|| fail(&format!("{} cannot read its history", self.cluster.name(node))))

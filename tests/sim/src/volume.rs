@@ -204,7 +204,7 @@ impl SimVolume {
 
 /// Estimates what a store would take on a disk: its keys with their values, and the events that are not removed yet.
 fn space_of(store: &StateMachine) -> Option<StoreSpace> {
-    let history = store.history(true).ok()?;
+    let history = store.history().ok()?;
     let size = history.size(&KeyBounds::default()).ok()?;
     let record_bytes = size.keys * RECORD_BYTES;
     let bytes = size.bytes + record_bytes + history.bytes_from(0).ok()?;

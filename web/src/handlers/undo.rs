@@ -10,7 +10,7 @@ use vaultdb_actors::{read_history, History, Undo, UndoCursor, UndoOutcome, Undon
 use vaultdb_client::{Moment, PartError, Revisions, Times, UndoPart, UndoReport, WithTimes};
 use vaultdb_edge::Permit;
 use vaultdb_kv::bulk::Pass;
-use vaultdb_kv::{Consistency, Key, KeyBounds, Need, Revision};
+use vaultdb_kv::{Consistency, Key, Need, Revision};
 
 use crate::audit_log::{name_of_keys, note_names};
 use crate::handlers::body::{read_body, NO_BODY};

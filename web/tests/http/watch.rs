@@ -160,7 +160,7 @@ fn watchers_that_do_not_read_stay_within_the_limit_of_unsent_answers() {
     until("the event waits", || unsent_bytes(&server) > HUGE_BYTES);
     server.put("/v1/kv/small", "").ok();
     server.fake.commit(Command::Compact { revision: 4 });
-    server.fake.store.history(true).unwrap().clean(4, Cleanup::Always).unwrap();
+    server.fake.store.history().unwrap().clean(4, Cleanup::Always).unwrap();
     let text = rest(behind);
     assert!(text.contains("id: 2\n\nevent: compacted\ndata: {") && text.ends_with("\"limit\":4}\n\n"));
     assert_eq!(server.get("/v1/watch?since=2").problem(410, "compacted")["limit"], 4);

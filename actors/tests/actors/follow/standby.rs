@@ -60,7 +60,7 @@ impl Standby {
     }
 
     pub fn keys(&self) -> BTreeMap<Bytes, Versioned> {
-        let (history, mut keys) = (self.node.fake.store.history(true).unwrap(), BTreeMap::new());
+        let (history, mut keys) = (self.node.fake.store.history().unwrap(), BTreeMap::new());
         let scanned = history.scan(&KeyBounds::default(), history.span().current, false, |stored| {
             keys.insert(Bytes::copy_from_slice(stored.item().key), stored.versioned()?);
             Ok(true)

@@ -12,7 +12,7 @@ use crate::common::{options, until, within, Reaction};
 /// Equal events also prove that no new copy was taken.
 async fn until_same_events(standby: &Standby, first: Revision) {
     standby.until_equal().await;
-    let (history, mut events, mut next) = (standby.node.fake.store.history(true).unwrap(), Vec::new(), first);
+    let (history, mut events, mut next) = (standby.node.fake.store.history().unwrap(), Vec::new(), first);
     while next <= history.span().current {
         let read = history.events(next, |_| Interest::Event).unwrap();
         let of_source = |KeyEvent { key, revision, after, .. }| SourceEvent {

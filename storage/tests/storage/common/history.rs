@@ -10,7 +10,7 @@ use vaultdb_kv::transaction::{Found, Get, OpAnswer, Operation};
 use vaultdb_kv::{
     version, Applied, Command, Interest, KeyBounds, KeyEvent, KeySet, Refusal, Revision, Value, Write,
 };
-use vaultdb_storage::{Cleanup, Op, ReadFailure, StateMachine};
+use vaultdb_storage::{Cleanup, History, Op, ReadFailure, StateMachine};
 
 use super::history_model::State;
 use super::store::{at, key, open, tiny};
@@ -51,7 +51,7 @@ pub fn refusal(failure: ReadFailure) -> Refusal {
 }
 
 pub fn get(store: &StateMachine, get: Get, bytes_max: usize) -> Result<Found, Refusal> {
-    let (history, txn) = (store.history(true).map_err(refusal)?, Operation::Get(get).into());
+    let (history, txn) = (store.history().map_err(refusal)?, Operation::Get(get).into());
     let outcome = history.decide(&txn).map_err(refusal)?;
     let (mut answer, _) =
         history.answer(&txn, &outcome, history.span().current, bytes_max).map_err(refusal)?;
@@ -76,10 +76,17 @@ pub fn state_at(store: &StateMachine, revision: Revision) -> Result<State, Refus
     }
 }
 
+pub fn open_history(store: &StateMachine, may_wait: bool) -> Result<History<'_>, ReadFailure> {
+    match may_wait {
+        true => store.history(),
+        false => store.history_without_waiting(),
+    }
+}
+
 pub fn events(store: &StateMachine, mut from: Revision) -> Result<Vec<KeyEvent>, Refusal> {
     let (mut events, last) = (Vec::new(), store.revision());
     while from <= last {
-        let read = |may_wait| store.history(may_wait)?.events(from, |_| Interest::EventAndBefore);
+        let read = |may_wait| open_history(store, may_wait)?.events(from, |_| Interest::EventAndBefore);
         let read = read(false).or_else(|_| read(true)).map_err(refusal)?;
         events.extend(read.events);
         from = read.next;
@@ -88,5 +95,5 @@ pub fn events(store: &StateMachine, mut from: Revision) -> Result<Vec<KeyEvent>,
 }
 
 pub fn clean(store: &StateMachine, when: Cleanup) -> bool {
-    store.history(true).unwrap().clean(Revision::MAX, when).unwrap()
+    store.history().unwrap().clean(Revision::MAX, when).unwrap()
 }

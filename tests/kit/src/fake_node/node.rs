@@ -164,7 +164,7 @@ impl FakeNode {
     pub fn compact(&self) {
         let revision = self.store.revision();
         self.commit(Command::Compact { revision });
-        self.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
+        self.store.history().unwrap().clean(revision, Cleanup::Always).unwrap();
     }
 
     pub fn change_users(&self, change: UserChange) -> UserOutcome {

@@ -51,8 +51,7 @@ impl Ledger {
         let is_about_keys = !matches!(&op, Op::Command(command) if ends_leases(command.bare()));
         self.store.apply(&[(id, op)]).map_err(|e| format!("entry {id:?} cannot be applied: {e}"))?;
         while next <= self.revision() {
-            let read =
-                self.store.history(true).and_then(|all| all.events(next, |_| Interest::EventAndBefore));
+            let read = self.store.history().and_then(|all| all.events(next, |_| Interest::EventAndBefore));
             let read = read.map_err(|e| format!("the events of entry {id:?} cannot be read: {e}"))?;
             read.events.into_iter().try_for_each(|event| self.add(event, appended_ns))?;
             next = read.next;
@@ -102,7 +101,7 @@ impl Ledger {
     }
 
     pub fn span(&self) -> HistorySpan {
-        self.store.history(true).map(|history| history.span()).unwrap_or_default()
+        self.store.history().map(|history| history.span()).unwrap_or_default()
     }
 
     pub fn has_leases(&self) -> bool {
