@@ -10,6 +10,8 @@ use crate::tls_failure::TlsFailure;
 
 /// Most of an answer that an error text repeats if it is not a problem document, in characters.
 const TEXT_CHARS_MAX: usize = 300;
+const CLOSED_EARLY: &str = "the connection was closed before the response was complete";
+const NOT_HTTP: &str = "the response is not HTTP/1.1";
 
 /// Why a write to a [`crate::Cluster`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -150,7 +152,17 @@ fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
     while let Some(source) = cause.source() {
         cause = source;
     }
+    if let Some(error) = cause.downcast_ref::<hyper::Error>() {
+        if error.is_incomplete_message() {
+            return CLOSED_EARLY.into();
+        }
+        if error.is_parse() {
+            return NOT_HTTP.into();
+        }
+    }
     match cause.downcast_ref::<io::Error>() {
+        // The libraries name the state of their parser, as in "unexpected EOF during chunk size line".
+        Some(error) if error.kind() == io::ErrorKind::UnexpectedEof => CLOSED_EARLY.into(),
         // "connection refused", without the number of the system's error.
         Some(error) if error.raw_os_error().is_some() => error.kind().to_string(),
         _ => TlsFailure::encode(cause).unwrap_or_else(|| cause.to_string()),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rustls::client::WantsClientCert;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, SupportedProtocolVersion};
@@ -49,10 +49,19 @@ fn identify(
     let key = text::pem(key).map_err(|e| invalid(e.to_string()))?;
     let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<_, _>>();
     let chain = chain.map_err(|e| invalid(e.to_string()))?;
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|e| invalid(e.to_string()))?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|e| match e {
+        pem::Error::NoItemsFound => invalid(
+            "there is no private key in PEM: give a file with a line such as -----BEGIN PRIVATE KEY-----"
+                .into(),
+        ),
+        e => invalid(e.to_string()),
+    })?;
     builder.with_client_auth_cert(chain, key).map(Arc::new).map_err(|e| match e.to_string() {
         reason if reason.contains("UnsupportedCertVersion") => {
             invalid("X.509 version 1 is not supported: issue it with extendedKeyUsage=clientAuth".into())
+        }
+        _ if matches!(e, rustls::Error::InconsistentKeys(_)) => {
+            invalid("they do not belong together: give the key that was issued with this certificate".into())
         }
         reason => invalid(reason),
     })

@@ -116,6 +116,19 @@ fn an_answer_over_the_limit_is_an_error() {
 }
 
 #[test]
+fn a_broken_response_is_described_without_the_state_of_the_parser() {
+    let closed = "the connection was closed before the response was complete";
+    for (response, reason) in [
+        ("", closed),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc", closed),
+        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", closed),
+        ("SSH-2.0\r\n", "the response is not HTTP/1.1"),
+    ] {
+        assert_eq!(get(response, Limits::default()), Err(ErrorKind::NoAnswer(reason.into())), "{response:?}");
+    }
+}
+
+#[test]
 fn silence_ends_at_the_timeout() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = listener.local_addr().expect("address").to_string();
