@@ -42,8 +42,9 @@ impl Locations {
 pub enum ConfigError {
     #[error("{path} line {line}: {reason}")]
     Syntax { path: String, line: usize, reason: String },
-    #[error("unknown key {key} in {path}")]
-    UnknownKey { path: String, key: String },
+    /// `meant` is the setting with a similar name.
+    #[error("unknown key {key} in {path}: {}", suggest(*meant))]
+    UnknownKey { path: String, key: String, meant: Option<&'static str> },
     #[error("unknown environment variable {name}: did you mean {meant}?")]
     UnknownVariable { name: String, meant: String },
     /// A value that is invalid by itself or contradicts another setting.
@@ -53,4 +54,11 @@ pub enum ConfigError {
     Missing { what: &'static str, flag: &'static str, variable: &'static str, key: &'static str },
     #[error("a node needs at least {mib_min} MiB of memory, but its budget is {mib} MiB")]
     Memory { mib: usize, mib_min: usize },
+}
+
+fn suggest(meant: Option<&str>) -> String {
+    match meant {
+        Some(key) => format!("did you mean {key}?"),
+        None => "see docs/reference/settings.md for all keys".into(),
+    }
 }

@@ -87,7 +87,11 @@ struct Layers {
 impl Layers {
     fn apply(&mut self, key: &str, raw: &Raw, location: Location) -> Result<(), ConfigError> {
         let setting = SETTINGS.iter().find(|setting| setting.key == key).ok_or_else(|| match &location {
-            Location::File { path, .. } => ConfigError::UnknownKey { path: path.clone(), key: one_line(key) },
+            Location::File { path, .. } => {
+                // `config` names the file, so it cannot be set in one.
+                let meant = similar_key(key).filter(|meant| *meant != "config");
+                ConfigError::UnknownKey { path: path.clone(), key: one_line(key), meant }
+            }
             Location::Variable { .. } | Location::Flag { .. } | Location::Default { .. } => {
                 ConfigError::Value { location: location.clone(), reason: "there is no such setting".into() }
             }

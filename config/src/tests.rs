@@ -132,8 +132,14 @@ fn only_lines_and_arrays_separate_the_names_of_an_issuer() {
 
 #[test]
 fn unknown_names_are_refused() {
-    assert_eq!(from_file("hadr = 1").unwrap_err().to_string(), "unknown key hadr in v.toml");
-    assert_eq!(from_file("[http]\nworkers = 1").unwrap_err().to_string(), "unknown key http in v.toml");
+    assert_eq!(
+        from_file("hadr = 1").unwrap_err().to_string(),
+        "unknown key hadr in v.toml: did you mean haddr?"
+    );
+    assert_eq!(
+        from_file("[http]\nworkers = 1").unwrap_err().to_string(),
+        "unknown key http in v.toml: see docs/reference/settings.md for all keys"
+    );
     assert_eq!(
         from_env(&[("VAULTDB_HADR", "x")]).unwrap_err().to_string(),
         "unknown environment variable VAULTDB_HADR: did you mean VAULTDB_HADDR?"
