@@ -79,7 +79,14 @@ async fn consistency(call: &Call) -> Consistency {
 async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
     let (node, shared) = (&call.worker.node, &call.worker.shared);
     let turn = timeout_at(call.deadline.into(), shared.snapshot_turn.clone().lock_owned()).await;
-    let turn = turn.map_err(|_| Error::TOO_MANY_REQUESTS)?;
+    let Ok(turn) = turn else {
+        // etcd's clients match the text of this error, so only the log can explain it.
+        log::warn!(
+            "refused a snapshot with \"too many requests\", because this node saves one at a time and another is in progress: \
+             try again when that has ended, or use another member"
+        );
+        return Err(Error::TOO_MANY_REQUESTS);
+    };
     let backup = begin(call).await?;
     let header = backup.header.clone();
     let auth = Auth::new(users::known(node), call.worker.is_auth_enabled());
