@@ -21,8 +21,8 @@ use crate::commands::target::Target;
 use crate::failure::Failure;
 use crate::input_file::is_standard_stream;
 
-/// How much longer than the node itself the client waits for a piece.
-const IDLE_GRACE: Duration = Duration::from_secs(5);
+/// The node gives up this much earlier than the command, so that its own error arrives in time and names the cause.
+const RESPONSE_MARGIN_MAX: Duration = Duration::from_secs(1);
 /// The longest that a node accepts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
@@ -168,12 +168,13 @@ impl SaveArgs {
             return Err("flag --timeout: it must be more than 0 and at most 60s".into());
         }
         let level = consistency.map_or(String::new(), |level| format!("&consistency={level}"));
-        let path = format!("/v1/snapshot?timeout={}ms{level}", timeout.as_millis());
+        let node_timeout = timeout - RESPONSE_MARGIN_MAX.min(timeout / 4);
+        let path = format!("/v1/snapshot?timeout={}ms{level}", node_timeout.as_millis().max(1));
         let from = endpoints("flag --from", from.as_deref(), env, &credentials)?;
         let targets =
             from.into_iter().map(|address| Target { is_tls, address, path: path.clone() }).collect();
         let format = if self.without_credentials { BackupFormat::V2 } else { BackupFormat::NEWEST };
-        let nodes = Nodes { targets, credentials, idle_timeout: timeout + IDLE_GRACE, format };
+        let nodes = Nodes { targets, credentials, idle_timeout: timeout, format };
         let location = match (place, self.format) {
             (Place::File(file), FileFormat::Vaultdb) => return Ok(Backup::SaveFile { file, nodes }),
             (Place::File(file), FileFormat::Etcd) => return Ok(Backup::SaveEtcdFile { file, nodes }),
@@ -232,8 +233,8 @@ mod tests {
             else {
                 panic!("{from} is refused")
             };
-            let expected = format!("{url}/v1/snapshot?timeout=2000ms&consistency=stale");
-            assert_eq!((targets[0].to_string(), idle_timeout.as_secs()), (expected, 7));
+            let expected = format!("{url}/v1/snapshot?timeout=1500ms&consistency=stale");
+            assert_eq!((targets[0].to_string(), idle_timeout.as_secs()), (expected, 2));
         }
         assert!(matches!(checked(&["verify", "f"]), Ok(Backup::VerifyFile(_))));
         for (args, named) in [

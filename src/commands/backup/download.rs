@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use vaultdb_archive::estimate_bytes;
-use vaultdb_client::{Client, Credentials, Download, Limits, RequestError, Usage};
+use vaultdb_client::{Client, ClientError, Credentials, Download, Limits, RequestError, Usage};
 use vaultdb_kv::backup::RECORD_HEAD_BYTES;
 use vaultdb_kv::BackupFormat;
 
@@ -44,7 +44,7 @@ impl Nodes {
         if let Some(Size { keys, bytes }) = size {
             progress::set_estimated_bytes(&progress, bytes + keys * RECORD_HEAD_BYTES as u64);
         }
-        while let Some(piece) = backup.next_piece().await.map_err(Failure::other)? {
+        while let Some(piece) = backup.next_piece().await.map_err(interrupted)? {
             progress.inc(piece.len() as u64);
             write(piece).await?;
         }
@@ -86,8 +86,8 @@ impl Nodes {
     }
 
     async fn size(&self) -> Option<Size> {
-        let client =
-            Client::new(Limits { timeout: ESTIMATE_TIMEOUT, ..Limits::default() }, self.credentials.clone());
+        let timeout = ESTIMATE_TIMEOUT.min(self.idle_timeout);
+        let client = Client::new(Limits { timeout, ..Limits::default() }, self.credentials.clone());
         for Target { address, .. } in &self.targets {
             let response = client.get(address, "/v1/usage?limit=1&consistency=stale").await;
             if let Ok(Usage { total, .. }) = serde_json::from_slice(&response.unwrap_or_default()) {
@@ -107,6 +107,13 @@ impl Nodes {
         }
         Err(RequestError { failures })
     }
+}
+
+fn interrupted(error: ClientError) -> Failure {
+    Failure::Other(format!(
+        "the backup is not saved, because its download was interrupted: {error}. Check the node's log and the network, \
+         and run the command again"
+    ))
 }
 
 /// The keys of the store, and their size with the values.
