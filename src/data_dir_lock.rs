@@ -42,7 +42,11 @@ pub enum LockError {
     Create { path: PathBuf, source: io::Error },
     #[error("cannot lock the data directory \"{}\": {source}{}", path.display(), advice(path, source))]
     Lock { path: PathBuf, source: io::Error },
-    #[error("the data directory \"{}\" is in use by another vaultdb{}", path.display(), holder(*pid))]
+    #[error(
+        "the data directory \"{}\" is in use by another vaultdb{}: stop that process first, or give another directory",
+        path.display(),
+        holder(*pid)
+    )]
     InUse { path: PathBuf, pid: Option<u32> },
     #[error(
         "the data directory \"{}\" was moved, replaced or removed while the node ran: start the node with the path \

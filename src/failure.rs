@@ -3,12 +3,14 @@
 use std::fmt::Display;
 use std::io::Write;
 
-use vaultdb_client::{ErrorKind, RequestError, WriteError};
+use vaultdb_client::{RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
 use vaultdb_consensus::offline::OfflineError;
 use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::text::without_tokens;
+use vaultdb_storage::BackupError;
 
+use crate::advice::{self, with_advice};
 use crate::data_dir_lock::LockError;
 use crate::escape::escape_text;
 use crate::stderr_queue::QueuedStderr;
@@ -59,7 +61,11 @@ impl Failure {
             Failure::KeyNotFound(_) => EXIT_NOT_FOUND,
             Failure::Fatal(_) => 70,
         };
-        let line = format!("vaultdb: {}\n", escape_text(&without_tokens(&as_given(self))));
+        let message = as_given(self);
+        // A fatal error is about the node's own files, and not about a path that the user has given.
+        let is_fatal = matches!(self, Failure::Fatal(_));
+        let advice = advice::for_system_error(&message).filter(|_| !is_fatal);
+        let line = format!("vaultdb: {}\n", escape_text(&without_tokens(&with_advice(message, advice))));
         // The exit code must be right even if nobody reads the message.
         let _ = QueuedStderr.write_all(line.as_bytes());
         code
@@ -68,35 +74,30 @@ impl Failure {
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Self {
-        Failure::Other(format!("{error}{}", advice(&error)))
+        Failure::Other(with_advice(&error, advice::for_request(&error)))
     }
 }
 
 impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {
-        match &error {
-            WriteError::NotApplied(cause) => Failure::Other(format!("{error}{}", advice(cause))),
-            WriteError::ConditionFailed(_) | WriteError::Unknown(_) => Failure::Other(error.to_string()),
-        }
-    }
-}
-
-/// What to change on the command line, as the end of a message.
-fn advice(error: &RequestError) -> &'static str {
-    match error.failures.last().map(|failure| &failure.kind) {
-        Some(ErrorKind::Status { status: 401, .. }) => ". Give valid credentials with --token-file, --token, VAULTDB_TOKEN, --user or --client-cert",
-        Some(kind) if kind.tls_failure().is_some() => ". Check --tls-ca or VAULTDB_TLS_CA",
-        _ if error.is_unreachable() => {
-            ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS. \
-             In etcd mode, it needs VAULTDB_HADDR=localhost:11000"
-        }
-        _ => "",
+        let (WriteError::NotApplied(cause) | WriteError::ConditionFailed(cause) | WriteError::Unknown(cause)) =
+            &error;
+        let message = with_advice(&error, advice::for_request(cause));
+        let is_unknown = matches!(error, WriteError::Unknown(_));
+        Failure::Other(with_advice(message, is_unknown.then_some(advice::AFTER_UNKNOWN_OUTCOME)))
     }
 }
 
 impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
         Failure::Other(error.to_string())
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        let is_damaged = matches!(error, BackupError::Damaged { .. });
+        Failure::Other(with_advice(error, is_damaged.then_some(advice::AFTER_DAMAGED_BACKUP)))
     }
 }
 

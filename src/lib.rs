@@ -7,6 +7,7 @@
 //! - `commands/import/records.rs` recognizes formats.
 //! - `input_file.rs` reads the files that users name, with `kv/src/text.rs`; `kv/src/units.rs` and `kv/src/moment.rs` parse all durations
 //!   and times.
+//! - `failure.rs` has the exit codes, and `advice.rs` adds the next step to an error message.
 //! - `security/` decides whether the node uses TLS and tokens.
 //! - `memory.rs` finds the memory budget, which `config/src/memory.rs` divides (ADR 28). A share decides whether a request waits or is
 //!   refused, never what a log entry does.
@@ -14,6 +15,7 @@
 //! - `commands/programs/supervisor.rs` runs the programs of `run`, `lock` and `watch`, and `stopping.rs` decides how they end.
 //! - `commands/etcd/` translates etcd's flags for etcd mode (ADR 48).
 
+mod advice;
 mod cluster_settings;
 mod commands;
 mod continuous_backup;

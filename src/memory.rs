@@ -49,8 +49,9 @@ impl Memory {
             bytes => MemoryBudget { bytes, source: MemorySource::Setting },
         };
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let shares = MemoryShares::new(config, budget.bytes, processors)
-            .map_err(|error| Failure::usage(format!("{error} (source: {})", budget.source.as_str())))?;
+        let shares = MemoryShares::new(config, budget.bytes, processors).map_err(|error| {
+            Failure::usage(format!("{error} (source: {}): raise that limit", budget.source.as_str()))
+        })?;
         if let Some(system) = system.ok().filter(|system| system.bytes < budget.bytes) {
             let (source, mib) = (system.source.as_str(), system.bytes >> 20);
             log::warn!(

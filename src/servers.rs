@@ -137,5 +137,12 @@ fn bind(what: &str, address: &str) -> Result<TcpListener, Failure> {
         resolved.sort_by_key(SocketAddr::is_ipv6);
         TcpListener::bind(&resolved[..])
     };
-    bind().map_err(|error| Failure::Other(format!("cannot listen on {what} address {address}: {error}")))
+    bind().map_err(|error| {
+        let advice = match error.kind() {
+            io::ErrorKind::AddrInUse => "Stop the process that uses this port, or choose another port",
+            io::ErrorKind::PermissionDenied => "Choose a port above 1023",
+            _ => "Give an address or a name of this machine",
+        };
+        Failure::Other(format!("cannot listen on {what} address {address}: {error}. {advice}"))
+    })
 }

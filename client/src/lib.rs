@@ -68,6 +68,8 @@ pub use messages::{
 pub use permission::{Permission, Scope};
 pub use quotas::{Quota, QuotaChanged, QuotaList, QuotaUsage, Quotas};
 pub use settings::Settings;
+#[doc(hidden)]
+pub use tls_failure::TlsFailure;
 pub use txn::{
     Compare, Counted, DeletedKeys, Keys, OpReport, OpResult, Operation, Txn, TxnReport, TxnResponse,
 };

@@ -37,7 +37,13 @@ impl Target {
         let shown = url.escape_debug();
         let (prefix, default_port) = scheme(is_tls);
         let Some(rest) = url.strip_prefix(prefix) else {
-            let hint = if url.starts_with("https://") { "; for https, give --tls-ca" } else { "" };
+            let hint = match url.split_once("://") {
+                Some(("https", _)) => "; for https, give --tls-ca",
+                Some(("http", _)) => {
+                    "; for http, give no certificate authority, by a flag or by VAULTDB_TLS_CA"
+                }
+                _ => "",
+            };
             return Err(format!("\"{shown}\" does not begin with {prefix}{hint}"));
         };
         if rest.contains(|c: char| c.is_control() || c.is_whitespace()) {

@@ -18,6 +18,8 @@ use crate::failure::Failure;
 const SYNC_BYTES: usize = 16 << 20;
 
 /// `write` gets a new file and its temporary name. Once that has succeeded and the file is durable, it replaces `file`.
+///
+/// Errors name `file`, because the temporary one is gone when the user reads them.
 pub(super) fn save_as<T>(
     file: &Path,
     write: impl FnOnce(&Path, &mut SyncedFile<'_>) -> Result<T, Failure>,
@@ -26,8 +28,8 @@ pub(super) fn save_as<T>(
     // A process ID would repeat in containers, where a killed command may have left its file.
     partial.push(format!(".partial-{:016x}", fastrand::u64(..)));
     let partial = PathBuf::from(partial);
-    let out = File::create_new(&partial).map_err(failed_at(&partial))?;
-    let saved = write_durably(&partial, &out, write).and_then(|written| {
+    let out = File::create_new(&partial).map_err(failed_at(file))?;
+    let saved = write_durably(file, &out, |out| write(&partial, out)).and_then(|written| {
         fs::rename(&partial, file).map_err(failed_at(file))?;
         // The new name is durable only once its directory is synced.
         File::open(parent(file)).and_then(|dir| dir.sync_all()).map_err(failed_at(file))?;
@@ -47,12 +49,12 @@ pub(super) fn parent(file: &Path) -> &Path {
 fn write_durably<T>(
     name: &Path,
     file: &File,
-    write: impl FnOnce(&Path, &mut SyncedFile<'_>) -> Result<T, Failure>,
+    write: impl FnOnce(&mut SyncedFile<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let (sync_requests, requested) = sync_channel(1);
     let written = thread::scope(|scope| {
         let syncer = scope.spawn(move || requested.iter().try_for_each(|()| sync_step(file)));
-        let written = write(name, &mut SyncedFile { file, unsynced_bytes: 0, sync_requests });
+        let written = write(&mut SyncedFile { file, unsynced_bytes: 0, sync_requests });
         // The kernel reports a lost write only once, so the last sync would not repeat this error.
         let synced = syncer.join().expect("syncing does not panic");
         synced.map_err(failed_at(name))?;

@@ -45,7 +45,7 @@ fn convert(
     let mut writer = SnapshotWriter::new(scratch_dir, u64::MAX, Auth::default()).map_err(failed)?;
     let sort = |downloaded| {
         let mut backup = BackupFile::new(Path::new("the backup"), downloaded);
-        while let Some(piece) = backup.next_piece().map_err(Failure::other)? {
+        while let Some(piece) = backup.next_piece()? {
             writer.add(piece).map_err(failed)?;
         }
         Ok(())

@@ -24,7 +24,7 @@ const HASHES: &str = "file_sha256 is what sha256sum prints; sha256 is the checks
 
 pub fn save(file: &Path, nodes: &Nodes) -> Result<(), Failure> {
     if !is_standard_stream(file) {
-        let verified = save_as(file, |partial, out| copy_verified(nodes, partial, out))?;
+        let verified = save_as(file, |_partial, out| copy_verified(nodes, file, out))?;
         return print(verified.report(file, "saved"));
     }
     let verified = copy_verified(nodes, Path::new("standard output"), io::stdout().lock())?;
@@ -109,7 +109,7 @@ impl<R: Read> Read for HashingReader<'_, R> {
 /// Verifies a backup that is not compressed.
 fn verify(name: &Path, source: impl Read) -> Result<Verified, Failure> {
     let mut backup = BackupFile::new(name, source);
-    let (header, summary) = backup.verify().map_err(Failure::other)?;
+    let (header, summary) = backup.verify()?;
     Ok(Verified { header, summary, file_hash: backup.source_sha256() })
 }
 

@@ -94,9 +94,7 @@ pub fn read_backup(
     let packing = input.packing;
     let mut backup = BackupFile::new(name, Decompressed::of_file(input.with_progress(activity)));
     let name = name.to_owned();
-    from_fn(move || {
-        backup.next_piece().map_err(|error| packing.explain(&name, Failure::other(error))).transpose()
-    })
+    from_fn(move || backup.next_piece().map_err(|error| packing.explain(&name, error.into())).transpose())
 }
 
 /// A snapshot cannot be read from front to back, so one from a pipe needs a copy.

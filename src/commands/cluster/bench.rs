@@ -164,7 +164,9 @@ impl Bench {
     pub fn run(&self) -> Result<(), Failure> {
         match vaultdb_bench::run(&self.plan, &self.access, self.output, &mut io::stdout().lock()) {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Failure::Other("no request succeeded".into())),
+            Ok(false) => Err(Failure::Other(
+                "no request succeeded: check the cluster and your credentials with `vaultdb status`".into(),
+            )),
             Err(error) => Err(Failure::Other(error.to_string())),
         }
     }

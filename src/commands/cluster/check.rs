@@ -51,7 +51,9 @@ impl Check {
     /// [`Failure`], also if the data are damaged.
     pub fn run(self) -> Result<(), Failure> {
         let refused = |reason: &str| Failure::Other(format!("{}: {reason}", self.data_dir.display()));
-        let dir = find_data(&self.data_dir).ok_or_else(|| refused("it is not a data directory"))?;
+        let dir = find_data(&self.data_dir).ok_or_else(|| {
+            refused("it is not a data directory: give the one that the node is started with")
+        })?;
         let _lock = lock_for_reading(&dir)?;
         if lacks_format(&dir, "identity.json").unwrap_or(false) {
             return Err(refused("release 0.1.0 wrote these data: start the node once, which converts them"));

@@ -4,12 +4,13 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Parser;
-use vaultdb_client::{Client, Credentials, Limits};
+use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
 use vaultdb_kv::member::check_address;
 use vaultdb_kv::text::trim;
 use vaultdb_kv::units::parse_duration;
 
+use crate::advice::with_advice;
 use crate::commands::block_on::block_on;
 use crate::commands::client_args::ClientArgs;
 use crate::commands::node_args::variable;
@@ -80,9 +81,13 @@ impl Probe {
         let Self { target, credentials, timeout } = self;
         let client =
             Client::new(Limits { timeout, connect_timeout: timeout, ..Limits::default() }, credentials);
-        let answer = client.get(&target.address, &target.path);
-        block_on(async { answer.await.map_err(|error| Failure::Other(format!("{target}: {}", error.kind))) })
-            .map(drop)
+        block_on(async {
+            let Err(error) = client.get(&target.address, &target.path).await else { return Ok(()) };
+            let has_no_response = matches!(error.kind, ErrorKind::Unreachable(_) | ErrorKind::NoAnswer(_));
+            let advice = has_no_response
+                .then_some("Check that the node is running, and give its HTTP address with --url");
+            Err(Failure::Other(with_advice(format!("{target}: {}", error.kind), advice)))
+        })
     }
 }
 

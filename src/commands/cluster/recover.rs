@@ -56,7 +56,10 @@ impl RecoverArgs {
         let mut config = self.cluster.config(env)?;
         if !config.data_dir.is_dir() {
             // Taking the lock would create it.
-            return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
+            return Err(Failure::Other(format!(
+                "{} is not a directory: give the data directory of a surviving node",
+                config.data_dir.display()
+            )));
         }
         let etcd_mode_dir = find_data(&config.data_dir).filter(|found| *found != config.data_dir);
         let next_steps = if etcd_mode_dir.is_some() { NEXT_STEPS_IN_ETCD_MODE } else { NEXT_STEPS };

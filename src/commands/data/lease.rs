@@ -98,7 +98,9 @@ impl LeaseArgs {
 }
 
 fn ended(id: LeaseId) -> Failure {
-    Failure::Other(format!("the lease {id} has ended, or never existed"))
+    Failure::Other(format!(
+        "the lease {id} has ended, or never existed: get a new one with `vaultdb lease grant`"
+    ))
 }
 
 async fn list(cluster: &Cluster, output: Output) -> Result<(), Failure> {

@@ -2,12 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use vaultdb_client::{Cluster, Txn};
 use vaultdb_kv::text::to_utf8;
 
+use crate::advice::with_advice;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, remark, to_json};
 use crate::escape::escape_line;
@@ -33,11 +34,17 @@ pub struct TxnArgs {
 
 impl TxnArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        // The error may quote a name from the file.
-        let txn = self
-            .read()
-            .map_err(|error| Failure::Other(escape_line(&format!("cannot read the transaction: {error}"))))?;
+        let txn = self.read().map_err(|error| self.unreadable(&error))?;
         print(to_json(&cluster.transact(&txn).await?) + "\n")
+    }
+
+    fn unreadable(&self, error: &io::Error) -> Failure {
+        let source = if is_standard_stream(&self.file) { Path::new("standard input") } else { &self.file };
+        let message = format!("cannot read the transaction from {}: {error}", source.display());
+        let is_malformed = matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof);
+        let advice = is_malformed.then_some("`vaultdb txn --help` shows an example of its JSON");
+        // The error may quote a name from the file.
+        Failure::Other(escape_line(&with_advice(message, advice)))
     }
 
     fn read(&self) -> io::Result<Txn> {

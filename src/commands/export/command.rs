@@ -117,7 +117,7 @@ fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn cannot_write(error: io::Error) -> Failure {
-    Failure::Other(format!("cannot write to standard output: {}", error.kind()))
+    Failure::Other(format!("cannot write to standard output: {error}"))
 }
 
 #[cfg(test)]

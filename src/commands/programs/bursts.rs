@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout_at, Instant};
 use vaultdb_client::{Cluster, Event, RequestError, Watch, WatchOptions};
 
+use crate::advice::with_advice;
 use crate::commands::output::{remark, to_json};
-use crate::commands::programs::outage::RetryPolicy;
+use crate::commands::programs::outage::{is_outage, RetryPolicy};
 use crate::failure::Failure;
 
 /// A burst ends after this long without a change, or at one of the limits. Its last revision is never split.
@@ -107,5 +108,8 @@ impl<'a> Bursts<'a> {
 }
 
 pub fn watch_ended(watch: &Watch, error: &RequestError) -> Failure {
-    Failure::Other(format!("the watch ended after revision {}: {error}", watch.revision()))
+    let revision = watch.revision();
+    let message = format!("the watch ended after revision {revision}: {}", Failure::from(error.clone()));
+    let resume = format!("To go on without missing a change, give --since {revision}");
+    Failure::Other(with_advice(message, is_outage(error).then_some(&resume)))
 }

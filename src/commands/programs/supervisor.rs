@@ -15,6 +15,7 @@ use rustix::process::{self, kill_process, Pid, Signal, WaitOptions};
 use tokio::time::{sleep_until, Instant};
 use vaultdb_kv::unix_ms;
 
+use crate::advice::with_advice;
 use crate::commands::output::remark;
 use crate::commands::programs::processes::{groups_below, signal_groups, survivors, to_group};
 use crate::commands::programs::stopping::{Action, Event, Policy, Stop, Stopping, RELOAD_SIGNALS};
@@ -257,7 +258,14 @@ fn spawn(command: &mut Command, input: Option<PipeReader>) -> io::Result<Pid> {
 }
 
 pub fn not_started(program: &OsStr, error: &io::Error) -> Failure {
-    remark(&format!("cannot start {}: {error}", program.display()));
+    let advice = match error.kind() {
+        io::ErrorKind::NotFound => {
+            Some("Check its name and PATH; a program in this directory needs ./ before its name")
+        }
+        io::ErrorKind::PermissionDenied => Some("Check that it is an executable file"),
+        _ => None,
+    };
+    remark(&with_advice(format!("cannot start {}: {error}", program.display()), advice));
     Failure::Exit(EXIT_NOT_STARTED)
 }
 

@@ -39,7 +39,11 @@ fn backups_in_files_and_pipes_have_the_hash_that_sha256sum_prints() {
     assert!(has_hash_of(&succeeds(&mut verify(&piped.stdout)), &piped.stdout));
     fails(&mut verify(&piped.stdout[..1_000]), 1, &["standard input is "]);
     let full = fs::File::options().write(true).open("/dev/full").unwrap();
-    fails(client(&cluster, &["backup", "save", "-"]).stdout(full), 1, &["standard output: "]);
+    fails(
+        client(&cluster, &["backup", "save", "-"]).stdout(full),
+        1,
+        &["standard output: ", "Free some space"],
+    );
 }
 
 /// Saves `file` from a server that sends `body`, which is less than it has announced if `announced_bytes` says so.
@@ -85,7 +89,13 @@ fn a_bad_download_leaves_the_previous_file_alone() {
             save_from_server(&file, format, &body, body.len(), &["the backup is damaged at byte", reason]);
         }
         // The cause is the lost connection, whether the backup is complete by then or not.
-        save_from_server(&file, format, &good[..good.len() / 2], good.len(), &["127.0.0.1"]);
+        save_from_server(
+            &file,
+            format,
+            &good[..good.len() / 2],
+            good.len(),
+            &["127.0.0.1", "run the command again"],
+        );
         save_from_server(&file, format, &good, good.len() + 1, &["127.0.0.1"]);
         assert!(fs::read(&file).unwrap() == good);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "no partial file is left");

@@ -175,7 +175,7 @@ fn commands_fail_over_and_apply_a_write_once() {
     cluster.restart(0);
     cluster.wait_formed();
     let alone = ["put", "lost", "3", "--timeout", "5s", "--endpoints", &cluster.join_flag(0)];
-    fails(&mut client(&cluster, &alone), 1, &["outcome unknown"]);
+    fails(&mut client(&cluster, &alone), 1, &["outcome unknown", "check its effect"]);
     assert_eq!(succeeds(&mut client(&cluster, &["ls"])), b"first\nlost\nonce\n");
 
     cluster.kill9(cluster.wait_for_leader_other_than(0));

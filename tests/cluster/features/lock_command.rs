@@ -80,7 +80,11 @@ fn no_process_outlives_the_lock() {
     // No keepalive is due that would notice the loss.
     let start = || Job::start(&cluster, &["job", "--ttl", "1h", "--wait", "0s"], JOB);
     let job = start();
-    fails(&mut lock(&cluster, &["job", "--wait", "100ms"], "true"), 124, &["is taken"]);
+    fails(
+        &mut lock(&cluster, &["job", "--wait", "100ms"], "true"),
+        124,
+        &["is taken", "`vaultdb lock job --holder`"],
+    );
     job.signal(Signal::TERM);
     assert_eq!(job.exit_code(), Some(7));
     for route in ["/v1/kv/job", "/v1/leases"] {
