@@ -84,7 +84,7 @@ impl PageWriter {
 
     fn write_pages(&mut self, file: &File, source: Source<'_>, at: u64, mode: IoMode) -> io::Result<()> {
         self.set_mode(file, mode)?;
-        debug_assert_eq!(
+        assert_eq!(
             self.partial_page.len() as u64,
             at % PAGE_BYTES as u64,
             "the write would not begin at a page boundary"

@@ -180,7 +180,7 @@ impl Queue {
         }
         self.tell_scheduler(waiting.len());
         self.wake_workers();
-        debug_assert_eq!(batch.len(), commands.len(), "outcomes are matched to writes by their position");
+        assert_eq!(batch.len(), commands.len(), "outcomes are matched to writes by their position");
         (batch, commands)
     }
 

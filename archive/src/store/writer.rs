@@ -193,7 +193,7 @@ impl Upload {
 
     /// Takes the first `bytes` of the unsent data.
     fn take(&mut self, bytes: u64) -> PutPayload {
-        debug_assert!(bytes <= self.unsent_bytes, "only data that was pushed can be sent");
+        assert!(bytes <= self.unsent_bytes, "only data that was pushed can be sent");
         self.unsent_bytes -= bytes;
         let mut left = bytes;
         let mut pieces = Vec::new();

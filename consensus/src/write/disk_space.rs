@@ -138,7 +138,7 @@ async fn take_admitted<C, T, F>(
 where
     F: Future<Output = Vec<Result<T, ProposeError>>>,
 {
-    debug_assert!(refusals.is_sorted_by(|a, b| a.0 < b.0), "responses would go to the wrong commands");
+    assert!(refusals.is_sorted_by(|a, b| a.0 < b.0), "responses would go to the wrong commands");
     // The commands are removed from the back, so that the remaining positions stay valid.
     for (position, _) in refusals.iter().rev() {
         commands.remove(*position);

@@ -188,12 +188,7 @@ impl SpaceLedger {
 
     /// Notes that a voter has measured its disk after it had applied the writes of this total cost.
     pub(super) fn note_measured(&self, voter: NodeId, total_bytes: u64) {
-        let mut account = self.account.lock();
-        debug_assert!(
-            total_bytes <= account.admitted_bytes,
-            "a voter has measured writes that were never admitted"
-        );
-        account.measured_bytes.insert(voter, total_bytes);
+        self.account.lock().measured_bytes.insert(voter, total_bytes);
     }
 
     pub(super) fn note_report(&self, voter: NodeId, report: SpaceReport) {

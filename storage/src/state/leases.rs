@@ -304,7 +304,7 @@ impl<'s> LeaseDraft<'s> {
 
     /// Removes a lease, which must exist and have no keys.
     pub(crate) fn remove(&mut self, id: LeaseId) {
-        debug_assert!(self.get(id).is_some(), "the count of the leases would be wrong");
+        assert!(self.get(id).is_some(), "the count of the leases would be wrong");
         self.count -= 1;
         self.changes.leases.insert(id, None);
         self.changes.deleted_until.remove(&id);

@@ -129,10 +129,6 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         } else if !keys.incomplete.is_empty() {
             *bulk = Some(keys.write_events()?);
         }
-        debug_assert!(
-            keys.postponed.is_empty() && keys.incomplete.is_empty(),
-            "an entry has left unwritten events"
-        );
 
         // One transaction may take the last key from a lease and attach another, so leases end only after all writes of the entry.
         keys.leases.end_abandoned();

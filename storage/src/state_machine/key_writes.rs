@@ -275,7 +275,7 @@ impl<'s> KeyWrites<'s> {
         let EngineHandle::Disk(engine) = &self.overlay.stored.engine else {
             unreachable!("no event is incomplete in memory")
         };
-        debug_assert!(self.incomplete.is_sorted(), "the loop would miss an incomplete event");
+        assert!(self.incomplete.is_sorted(), "the loop would miss an incomplete event");
         let mut files = engine.rocks().begin_bulk()?;
         let mut incomplete = take(&mut self.incomplete).into_iter().peekable();
         for (index, mut event) in take(&mut self.events).into_iter().enumerate() {

@@ -88,7 +88,7 @@ impl Batch {
         let waiting = records.iter().filter(|(_, _, value)| matches!(value, Content::Blob { .. }));
         let positions = Vec::from_iter(waiting.map(|(_, header, _)| header.position));
         let loaded = load(&positions)?;
-        debug_assert_eq!(loaded.len(), positions.len(), "the blobs would go to the wrong keys");
+        assert_eq!(loaded.len(), positions.len(), "the blobs would go to the wrong keys");
         let mut loaded = loaded.iter();
         filler.reserve(records.len(), bytes);
         for (key, header, value) in &records {

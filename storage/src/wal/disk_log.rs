@@ -185,7 +185,7 @@ impl<P: Payload> DiskLog<P> {
             match check(&state) {
                 Ok(true) => {}
                 Ok(false) => {
-                    debug_assert!(done.is_none(), "the callback of an operation would never be called");
+                    assert!(done.is_none(), "the callback of an operation would never be called");
                     return Ok(());
                 }
                 Err(error) => {

@@ -221,11 +221,7 @@ impl<P: Payload> Writer<P> {
             // appended, and then rotated to the front.
             let record_bytes = self.records.len();
             record::put(&mut self.records, &Record::State(self.durable));
-            debug_assert_eq!(
-                self.records.len() - record_bytes,
-                STATE_BYTES,
-                "the rotation would split a record"
-            );
+            assert_eq!(self.records.len() - record_bytes, STATE_BYTES, "the rotation would split a record");
             self.records.rotate_right(STATE_BYTES);
             needed = sector::sectors_for(self.records.len());
             if needed > self.active.sectors {

@@ -83,7 +83,7 @@ impl Notice {
         let mut rest = &self.events[..];
         while !rest.is_empty() {
             let (count, bytes) = self.first_message(wire, rest);
-            debug_assert!(count > 0, "each message takes at least one event");
+            assert!(count > 0, "each message takes at least one event");
             let (events, later) = rest.split_at(count);
             let fragment = !later.is_empty() || events[count - 1].is_continued();
             out.reserve_exact(ENVELOPE_BYTES + bytes);
