@@ -25,6 +25,7 @@ from urllib.parse import quote
 
 sys.path.append(str(Path(__file__).resolve().parent / "lib"))
 
+import checks
 import clusters
 import command_lines
 import programs
@@ -133,7 +134,7 @@ class Cluster:
         return [self.http(node).call("GET", "/status")["raft"][field] for node in self.processes]
 
     def wait_for(self, what: str, condition: Callable[[], object]) -> None:
-        clusters.wait_until(what, WAIT_SECONDS_MAX, lambda: holds(condition))
+        checks.wait_until(what, WAIT_SECONDS_MAX, lambda: holds(condition))
 
     def wait_applied(self) -> None:
         self.wait_for("all nodes have applied the log", lambda: len({*self.raft("applied"), *self.raft("last_log")}) == 1)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 
 import against
+import checks
 import clusters
 import loads
 import machine
@@ -52,7 +53,7 @@ def wait_archived(cluster: clusters.VaultDb) -> None:
         status = cluster.status(leader)
         return bool(status and status["backup"]["revision"] == status["store"]["revision"])
 
-    clusters.wait_until("the archive has all writes", STEP_SECONDS_MAX, archived)
+    checks.wait_until("the archive has all writes", STEP_SECONDS_MAX, archived)
 
 
 def write_cost(args: argparse.Namespace) -> list[str]:
@@ -89,7 +90,7 @@ def seconds_lost(args: argparse.Namespace) -> float:
         with recovery.Writer(Clock(args.vaultdb, NODES, cluster.directory), [leader]) as writer:
             writer.first_after(0.0)
             first = cluster.status(leader)["store"]["revision"]
-            clusters.wait_until("an upload", STEP_SECONDS_MAX, lambda: (cluster.status(leader)["backup"]["revision"] or 0) >= first)
+            checks.wait_until("an upload", STEP_SECONDS_MAX, lambda: (cluster.status(leader)["backup"]["revision"] or 0) >= first)
             with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
                 try:
                     time.sleep(random.uniform(*KILL_SECONDS))
@@ -123,7 +124,7 @@ def restore_times(args: argparse.Namespace, keys: int) -> list[str]:
                 began = time.monotonic()
                 peak_mib = restore(cluster, snapshot if cluster is etcd else args.archive)
                 if (found := count_keys(cluster)) != keys:
-                    raise clusters.Failed(f"{cluster.name} has {found:,} of {keys:,} keys after the restore")
+                    raise checks.Failed(f"{cluster.name} has {found:,} of {keys:,} keys after the restore")
                 reports.setdefault(cluster.name, []).append({"seconds": time.monotonic() - began, "peak_mib": peak_mib})
                 script.say(f"  {cluster.name}, {keys:,} keys: {reports[cluster.name][-1]['seconds']:.2f} s")
                 # It must not disturb the other's run.

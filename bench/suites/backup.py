@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
+import checks
 import clusters
 import loads
 import machine
@@ -106,7 +107,7 @@ class Stores:
         def until_serving() -> float:
             peak_mib = restore(node, saved_file(node))
             if (found := count_keys(node)) != self.keys:
-                raise clusters.Failed(f"{name} has {found:,} of {self.keys:,} keys after the restore")
+                raise checks.Failed(f"{name} has {found:,} of {self.keys:,} keys after the restore")
             return peak_mib
 
         report = timed(until_serving)

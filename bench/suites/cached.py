@@ -2,6 +2,7 @@
 
 import os
 
+import checks
 import clusters
 import loads
 import machine
@@ -43,7 +44,7 @@ def main() -> None:
             reads += read(cluster, keys, WARMUP_ROUND_SECONDS, "--seed", str(args.rounds + 2 + number))["successes"]
             if reads >= WARMUP_READS_PER_KEY * keys:
                 return
-        raise clusters.Failed(f"the warm-up has reached only {reads:,} reads among {keys:,} keys")
+        raise checks.Failed(f"the warm-up has reached only {reads:,} reads among {keys:,} keys")
 
     with node(args.keys // 10, 0) as small, node(args.keys, PORT_SHIFT) as large:
         stores = {args.keys // 10: small, args.keys: large}

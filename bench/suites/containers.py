@@ -5,6 +5,7 @@ The image is empty. A container has this machine's network, and its libraries re
 
 import os
 
+import checks
 import clusters
 import docker_cli
 
@@ -21,7 +22,7 @@ class Container:
         self.removed = False
         try:
             self.client = clusters.spawn(["docker", "start", "--attach", name], log, os.environ)
-            clusters.wait_until(
+            checks.wait_until(
                 "the container starts", clusters.START_SECONDS_MAX, lambda: docker_cli.inspect(name)["State"]["Status"] != "created"
             )
         except BaseException:

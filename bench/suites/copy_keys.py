@@ -10,6 +10,7 @@ import subprocess
 import time
 import urllib.request
 
+import checks
 import clusters
 import machine
 import script
@@ -38,7 +39,7 @@ def fill(cluster, args):
         for pair in pairs(args):
             process.stdin.write(b'{"key_base64":"%s","value_base64":"%s"}\n' % tuple(map(base64.b64encode, pair)))
     if process.returncode != 0:
-        raise clusters.Failed("the source could not be filled")
+        raise checks.Failed("the source could not be filled")
 
 
 def copy(source, target):
@@ -56,9 +57,9 @@ def copy(source, target):
                     peaks[process] = int(peak[1]) / 1024
         return not running
 
-    clusters.wait_until("the copy ends", COPY_SECONDS_MAX, ended, POLL_SECONDS)
+    checks.wait_until("the copy ends", COPY_SECONDS_MAX, ended, POLL_SECONDS)
     if exporter.returncode or importer.returncode:
-        raise clusters.Failed(f"export exited with code {exporter.returncode}, import with {importer.returncode}")
+        raise checks.Failed(f"export exited with code {exporter.returncode}, import with {importer.returncode}")
     return peaks.values()
 
 
@@ -92,7 +93,7 @@ def main():
         script.say("comparing")
         for expected, found in itertools.zip_longest(pairs(args), stored(target)):
             if expected != found:
-                raise clusters.Failed(f"the copy differs: expected {expected!r:.300}, found {found!r:.300}")
+                raise checks.Failed(f"the copy differs: expected {expected!r:.300}, found {found!r:.300}")
     print("| keys | time | keys/s | peak memory of export | of import | bytes |\n|---|---|---|---|---|---|")
     print(f"| {args.keys:,} | {seconds:.1f} s | {args.keys / seconds:,.0f} | {export_mib:.0f} MiB | {import_mib:.0f} MiB | all equal |")
 

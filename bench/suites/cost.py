@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import checks
 import clusters
 import loads
 import script
@@ -45,7 +46,7 @@ def simulate(sim: str, seed: int, data: Path) -> Costs:
     done = subprocess.run(command, capture_output=True, text=True, timeout=SIMULATION_SECONDS_MAX, check=False)
     shutil.rmtree(data / "nodes", ignore_errors=True)
     if done.returncode != 0:
-        raise clusters.Failed(f"the simulation failed:\n{done.stdout}{done.stderr}")
+        raise checks.Failed(f"the simulation failed:\n{done.stdout}{done.stderr}")
     instructions = dict(map(read_profile, data.glob("callgrind.out.*")))
     costs: Costs = {}
     for line in done.stdout.splitlines():
@@ -94,7 +95,7 @@ def system_calls_per_write(pids: list[int], write: Callable[[], int]) -> float:
         report = perf.communicate(timeout=clusters.STOP_SECONDS_MAX)[1]
     calls = re.search(r"^(\d+),", report, re.M)
     if not calls:
-        raise clusters.Failed(f"perf has counted no system calls:\n{report}")
+        raise checks.Failed(f"perf has counted no system calls:\n{report}")
     return int(calls[1]) / writes
 
 

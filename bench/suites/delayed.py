@@ -6,6 +6,7 @@ import os
 import sys
 from typing import NamedTuple
 
+import checks
 import clusters
 import systems
 import usage
@@ -98,7 +99,7 @@ class Etcd(Delayed, clusters.Etcd):
                 clusters.ask(self.url(leader, "/v3/maintenance/transfer-leadership"), {"targetID": first["header"]["member_id"]})
             return leader == 0
 
-        clusters.wait_until("the first node of etcd leads", clusters.START_SECONDS_MAX, is_placed)
+        checks.wait_until("the first node of etcd leads", clusters.START_SECONDS_MAX, is_placed)
         return 0
 
 

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import checks
 import clusters
 import loads
 import machine
@@ -45,7 +46,7 @@ def call(cluster: clusters.Cluster, method: str, body: Report) -> Report:
         found: Report | None = clusters.ask(f"http://{cluster.etcd_endpoint(0)}/v3/kv/{method}", body)
         return found
 
-    answer: Report = clusters.wait_until(f"{cluster.name} answers", clusters.START_SECONDS_MAX, attempt)
+    answer: Report = checks.wait_until(f"{cluster.name} answers", clusters.START_SECONDS_MAX, attempt)
     return answer
 
 
@@ -70,7 +71,7 @@ def follow(standby: clusters.Cluster, *arguments: str) -> float:
     command = [standby.binary, "follow", *arguments, "--endpoints", standby.endpoint(0)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=STEP_SECONDS_MAX, check=False)
     if done.returncode != 0:
-        raise clusters.Failed(f"{' '.join(command)}: {done.stderr.strip()}")
+        raise checks.Failed(f"{' '.join(command)}: {done.stderr.strip()}")
     return time.monotonic() - began
 
 
@@ -85,7 +86,7 @@ def mirror_rate(args: argparse.Namespace, source: clusters.Cluster) -> float:
         command = [str(etcdctl), "--endpoints", source.endpoint(0), "make-mirror", target.endpoint(0)]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL, env=target.environment) as mirror:
             try:
-                before = clusters.wait_until("the mirror begins", clusters.START_SECONDS_MAX, lambda: count(target) or None)
+                before = checks.wait_until("the mirror begins", clusters.START_SECONDS_MAX, lambda: count(target) or None)
                 began = time.monotonic()
                 time.sleep(MIRROR_SECONDS)
                 return float(count(target) - before) / (time.monotonic() - began)
@@ -97,7 +98,7 @@ def wait_for_comparison(standby: clusters.Cluster) -> float:
     """The seconds that it took. Also lets the time pass in which a promotion would wait for a writer."""
     began = time.monotonic()
     status = standby.url(0, "/v1/follow")
-    clusters.wait_until("all keys are compared", STEP_SECONDS_MAX, lambda: (clusters.ask(status) or {}).get("compared"))
+    checks.wait_until("all keys are compared", STEP_SECONDS_MAX, lambda: (clusters.ask(status) or {}).get("compared"))
     seconds = time.monotonic() - began
     time.sleep(max(0, SILENCE_SECONDS - seconds))
     return seconds
@@ -111,7 +112,7 @@ def move(args: argparse.Namespace, source: clusters.Cluster, keys: int) -> Repor
         comparison_seconds = wait_for_comparison(standby)
         promotion_seconds = follow(standby, "promote")
         if count(standby) != keys:
-            raise clusters.Failed(f"the copy has {count(standby):,} keys instead of {keys:,}")
+            raise checks.Failed(f"the copy has {count(standby):,} keys instead of {keys:,}")
     return {
         "rate": rate, "ratio": rate / mirrored, "peak_mib": peak_mib,
         "comparison_seconds": comparison_seconds, "promotion_seconds": promotion_seconds,
@@ -183,7 +184,7 @@ def lag_seconds_p99(args: argparse.Namespace, rate: float) -> float:
             arrived.append((revision(standby), time.monotonic()))
             return not is_loading and arrived[-1][0] >= written[-1][0]
 
-        clusters.wait_until("the standby catches up", STEP_SECONDS_MAX, caught_up, SAMPLE_SECONDS)
+        checks.wait_until("the standby catches up", STEP_SECONDS_MAX, caught_up, SAMPLE_SECONDS)
         load.result()
     lags = [max(0, arrived[bisect.bisect_left(arrived, (number, 0))][1] - moment) for number, moment in written]
     return statistics.quantiles(lags, n=100, method="inclusive")[-1]

@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Iterator
 
+import checks
 import clusters
 import loads
 import machine
@@ -82,7 +83,7 @@ class Huge:
     def call(self, node: int, method: str, body: dict[str, object]) -> Report:
         """Calls the etcd API."""
         url = f"http://{self.cluster.etcd_endpoint(node)}/v3/{method}"
-        response: Report = clusters.wait_until(url, clusters.START_SECONDS_MAX, lambda: clusters.ask(url, body))
+        response: Report = checks.wait_until(url, clusters.START_SECONDS_MAX, lambda: clusters.ask(url, body))
         return response
 
     def term(self) -> int:
@@ -125,7 +126,7 @@ class Huge:
         for node in range(NODES):
             count = int(self.call(node, "kv/range", {"key": first, "range_end": end, "count_only": True}).get("count", 0))
             if count != self.keys:
-                raise clusters.Failed(f"node {node} has {count} keys instead of {self.keys}")
+                raise checks.Failed(f"node {node} has {count} keys instead of {self.keys}")
 
     @contextlib.contextmanager
     def under_load(self, phase: str) -> Iterator[None]:
@@ -186,7 +187,7 @@ class Huge:
         begin = time.monotonic()
         for node in range(NODES):
             self.cluster.restart(node)
-        clusters.wait_until("a write after the kill", STEP_SECONDS_MAX, self.accepts_writes, READY_POLL_SECONDS)
+        checks.wait_until("a write after the kill", STEP_SECONDS_MAX, self.accepts_writes, READY_POLL_SECONDS)
         seconds = time.monotonic() - begin
         self.check_keys()
         return seconds
@@ -201,7 +202,7 @@ class Huge:
             shutil.rmtree(os.path.join(self.cluster.directory, f"node{follower}"))
             self.cluster.restart(follower)
             node = Endpoint("127.0.0.1", self.cluster.client_port + follower, clusters.ASK_SECONDS_MAX)
-            clusters.wait_until("the node is a voter again", STEP_SECONDS_MAX, lambda: self.cluster.formed() and node.is_ready())
+            checks.wait_until("the node is a voter again", STEP_SECONDS_MAX, lambda: self.cluster.formed() and node.is_ready())
 
     def tables(self) -> list[str]:
         rows = []
@@ -224,7 +225,7 @@ def main() -> None:
     args = arguments.parse_all()
     needed, free = DISK_FACTOR * args.gigabytes * 1e9 + DISK_RESERVE_BYTES, shutil.disk_usage(args.data).free
     if free < needed:
-        raise clusters.Failed(f"{args.data} has {free / 1e9:.0f} GB free and needs {needed / 1e9:.0f}: lower --gigabytes")
+        raise checks.Failed(f"{args.data} has {free / 1e9:.0f} GB free and needs {needed / 1e9:.0f}: lower --gigabytes")
     lines = [
         *machine.describe(args.data),
         f"- {version(args.vaultdb)} with its defaults in {NODES} containers of {args.memory} MiB; {args.gigabytes:g} GB of values of"

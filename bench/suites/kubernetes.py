@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import certified
+import checks
 import clusters
 import control_plane
 import lease_renewals
@@ -75,7 +76,7 @@ def longest_write_ms(plane: ControlPlane) -> float:
 
     def wait_for_writes() -> None:
         goals = [len(times) + WRITES_PER_WRITER for times in taken]
-        clusters.wait_until(
+        checks.wait_until(
             f"writes on {plane.store.name}", clusters.START_SECONDS_MAX,
             lambda: all(len(times) >= goal for times, goal in zip(taken, goals, strict=True)),
         )
@@ -120,7 +121,7 @@ class Comparison:
     def wait_idle(self, name: str) -> None:
         """Until the flushes and compactions that a turn has left behind are done."""
         limit = self.values[WITH_CLIENTS, name][0] + 100 * clusters.IDLE_SHARE_MAX
-        clusters.wait_until(
+        checks.wait_until(
             f"{name} is idle", clusters.IDLE_SECONDS_MAX,
             lambda: cpu_percent([self.planes[name].store], clusters.IDLE_PROBE_SECONDS)[0] <= limit, poll_seconds=0,
         )
@@ -146,7 +147,7 @@ class Comparison:
         def check_list(plane: ControlPlane, count: int) -> None:
             found = [item["metadata"]["labels"].get("state") for page in plane.api.pages(PODS, PAGE_OBJECTS) for item in page["items"]]
             if found != ["updated"] * count:
-                raise clusters.Failed(f"{plane.store.name} lists {len(found)} Pods, {found.count('updated')} of them updated, not {count}")
+                raise checks.Failed(f"{plane.store.name} lists {len(found)} Pods, {found.count('updated')} of them updated, not {count}")
 
         self.each_pod("create", lambda number: ("POST", PODS, pod(number)))
         self.each_pod("update", lambda number: ("PATCH", f"{PODS}/pod-{number}", {"metadata": {"labels": {"state": "updated"}}}))

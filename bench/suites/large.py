@@ -8,6 +8,7 @@ import statistics
 import subprocess
 import time
 
+import checks
 import clusters
 import loads
 import machine
@@ -70,7 +71,7 @@ class Store:
     def time(self, row: str, expected: int, operation: str, **options: object) -> None:
         report = self.run(operation, repeats=REPEATS, **options)
         if report["count"] != expected:
-            raise clusters.Failed(f"{row}: the count is {report['count']} instead of {expected}")
+            raise checks.Failed(f"{row}: the count is {report['count']} instead of {expected}")
         self.figures[f"{row}, ms"] = report["latency_us_p50"] / 1000
 
     def read(self, loaded: int) -> None:
@@ -93,17 +94,17 @@ class Store:
     def du(self, query: str) -> float:
         answer, seconds = self.get(f"/v1/usage?{query}")
         if json.loads(answer).get("total", {}).get("keys") != self.keys:
-            raise clusters.Failed(f"du does not count {self.keys} keys: {answer[:200]!r}")
+            raise checks.Failed(f"du does not count {self.keys} keys: {answer[:200]!r}")
         return seconds
 
     def diff(self, revision: int) -> float:
         answer, seconds = self.get(f"/v1/diff?prefix={PREFIX}&from={revision - 1}&to={revision}")
         if len(json.loads(answer).get("changes", [])) != 1:
-            raise clusters.Failed(f"the diff does not have one change: {answer[:200]!r}")
+            raise checks.Failed(f"the diff does not have one change: {answer[:200]!r}")
         return seconds
 
     def revision(self, node: int) -> int:
-        status = clusters.wait_until("the status", clusters.START_SECONDS_MAX, lambda: clusters.ask(self.cluster.url(node, "/status")))
+        status = checks.wait_until("the status", clusters.START_SECONDS_MAX, lambda: clusters.ask(self.cluster.url(node, "/status")))
         return int(status["store"]["revision"])
 
     def join(self) -> None:
@@ -113,9 +114,9 @@ class Store:
         begin = time.monotonic()
         cluster.nodes = 2
         cluster.processes.append(cluster.spawn(1))
-        clusters.wait_until("the new node is a voter", STEP_SECONDS_MAX, cluster.formed, JOIN_POLL_SECONDS)
+        checks.wait_until("the new node is a voter", STEP_SECONDS_MAX, cluster.formed, JOIN_POLL_SECONDS)
         # A voter may still lack thousands of entries, and here each has 100 keys.
-        clusters.wait_until("the new node has all keys", STEP_SECONDS_MAX, lambda: self.revision(1) == self.revision(0), JOIN_POLL_SECONDS)
+        checks.wait_until("the new node has all keys", STEP_SECONDS_MAX, lambda: self.revision(1) == self.revision(0), JOIN_POLL_SECONDS)
         seconds = time.monotonic() - begin
         # Only now, because the snapshot for the new node has moved the write buffers into files.
         cluster.wait_idle(usage.IDLE_SECONDS_MAX)
@@ -146,7 +147,7 @@ class Store:
         self.fill(DELETED_VALUE_BYTES)
         report = self.run("delete", duration=f"{max(AFTER_DELETE_SECONDS * self.keys // 1000, 100)}ms")
         if report["count"] != self.keys:
-            raise clusters.Failed(f"the delete counted {report['count']} keys instead of {self.keys}")
+            raise checks.Failed(f"the delete counted {report['count']} keys instead of {self.keys}")
         self.figures |= {
             "the delete, s": report["delete_s"], "longest wait of another write, s": report["latency_us_max"] / 1e6,
             "peak memory, MiB": self.cluster.memory_mib()[0][1],
@@ -170,7 +171,7 @@ def measure(args: argparse.Namespace, title: str, sizes: list[int], deletes: boo
             try:
                 with cluster:
                     store.delete() if deletes else store.grow()
-            except clusters.Failed as error:
+            except checks.Failed as error:
                 notes.append(f"- FAILED: {name}, {keys:,} keys: {error}")
             cells[f"{title}: {name}, {keys}"] = store.figures
     loading = "loading: CPU per key, µs"

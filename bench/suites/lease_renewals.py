@@ -7,7 +7,7 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import clusters
+import checks
 from control_plane import ControlPlane
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
@@ -43,4 +43,4 @@ def p99_ms(plane: ControlPlane) -> float:
     for (low, below), (high, within) in itertools.pairwise(counts):
         if below < rank <= within:
             return 1000 * (low + (high - low) * (rank - below) / (within - below))
-    raise clusters.Failed(f"the API server of {plane.store.name} reports no renewals")
+    raise checks.Failed(f"the API server of {plane.store.name} reports no renewals")

@@ -9,6 +9,7 @@ import statistics
 import time
 import urllib.request
 
+import checks
 import clusters
 import loads
 import machine
@@ -30,7 +31,7 @@ def send_all(cluster, nodes, targets, per_second=None):
     def receive(connection):
         answer = connection.recv(4096)
         if not (answer.startswith(b"HTTP/1.1 200") and answer.endswith(b"}\n")):
-            raise clusters.Failed(f"unexpected answer: {answer!r}")
+            raise checks.Failed(f"unexpected answer: {answer!r}")
         return answer
 
     with contextlib.ExitStack() as stack:
@@ -80,7 +81,7 @@ def expire(args, cluster):
         (before if left == args.leases else during).append(report)
         if left == 0 and before:
             return before, during, time.monotonic() - began
-    raise clusters.Failed("the leases did not expire together")
+    raise checks.Failed("the leases did not expire together")
 
 
 def main():

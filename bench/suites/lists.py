@@ -10,6 +10,7 @@ import subprocess
 import threading
 import time
 
+import checks
 import clusters
 import loads
 import machine
@@ -58,7 +59,7 @@ def write_while_listing(args, cluster, list_once):
         while not written.is_set():
             began = time.monotonic()
             if (count := list_once(cluster, leader)) != args.keys:
-                raise clusters.Failed(f"a list has {count} keys instead of {args.keys}")
+                raise checks.Failed(f"a list has {count} keys instead of {args.keys}")
             yield time.monotonic() - began
 
     with concurrent.futures.ThreadPoolExecutor() as pool:

@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 
-from clusters import Failed
+from checks import Failed
 
 # How much longer than its warm-up and measurement a generator may take.
 SLACK_SECONDS = 60

@@ -6,6 +6,7 @@ import threading
 import time
 import urllib.request
 
+import checks
 import clusters
 import loads
 import machine
@@ -63,7 +64,7 @@ def profile(args, connections):
         end, cpu_after, stages_after = counters()
         thread.join()
     if not reports:
-        raise clusters.Failed("the load failed")
+        raise checks.Failed("the load failed")
     writes = reports[0]["requests_per_s"] * (end - begin)
     cpu = [{row: (after[row] - before[row]) / writes for row in after} for before, after in zip(cpu_before, cpu_after)]
     on_leader = cpu.pop(leader)

@@ -5,6 +5,7 @@ import statistics
 import time
 from collections.abc import Callable
 
+import checks
 import clusters
 import machine
 import script
@@ -27,7 +28,7 @@ def make_readers(node: clusters.SecureVaultDb, reads: int) -> dict[str, Callable
             response = connection.getresponse()
             response.read()
             if response.status != 200:
-                raise clusters.Failed(f"a read has the status {response.status}")
+                raise checks.Failed(f"a read has the status {response.status}")
 
     def read_blocking() -> None:
         for _ in range(reads):

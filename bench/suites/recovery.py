@@ -15,6 +15,7 @@ import statistics
 import threading
 import time
 
+import checks
 import clusters
 import loads
 import machine
@@ -104,7 +105,7 @@ class Writer:
                     return end - moment
             seen = known
             if time.monotonic() >= deadline:
-                raise clusters.Failed(f"{self.cluster.name}: no write within {RECOVERY_SECONDS_MAX} s")
+                raise checks.Failed(f"{self.cluster.name}: no write within {RECOVERY_SECONDS_MAX} s")
             time.sleep(POLL_SECONDS)
 
     def longest_gap(self, since):
@@ -206,7 +207,7 @@ class Recovery:
             begin = time.monotonic()
             cluster.nodes = 4
             cluster.processes.append(cluster.spawn(3))
-            clusters.wait_until("the empty node is a voter", JOIN_SECONDS_MAX, cluster.formed)
+            checks.wait_until("the empty node is a voter", JOIN_SECONDS_MAX, cluster.formed)
             self.joins[("join", keys)] = time.monotonic() - begin
 
     def run(self):

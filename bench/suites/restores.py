@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+import checks
 import clusters
 
 STEP_SECONDS_MAX = 600
@@ -24,11 +25,11 @@ def execute(command: Sequence[str], environment: dict[str, str]) -> float:
             return process.poll() is not None
 
         try:
-            clusters.wait_until(f"{' '.join(command)} ends", STEP_SECONDS_MAX, ended, POLL_SECONDS)
+            checks.wait_until(f"{' '.join(command)} ends", STEP_SECONDS_MAX, ended, POLL_SECONDS)
         finally:
             process.kill()
         if process.returncode != 0:
-            raise clusters.Failed(f"{' '.join(command)}: exit code {process.returncode}: {process.communicate()[1]}")
+            raise checks.Failed(f"{' '.join(command)}: exit code {process.returncode}: {process.communicate()[1]}")
     return peak_kib / 1024
 
 
@@ -57,5 +58,5 @@ def restore(cluster: clusters.Cluster, source: str) -> float:
 def count_keys(cluster: clusters.Cluster) -> int:
     """Waits until the first node answers a linearizable count of all keys."""
     url, every_key = f"http://{cluster.etcd_endpoint(0)}/v3/kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True}
-    answer = clusters.wait_until(f"{cluster.name} serves", STEP_SECONDS_MAX, lambda: clusters.ask(url, every_key), POLL_SECONDS)
+    answer = checks.wait_until(f"{cluster.name} serves", STEP_SECONDS_MAX, lambda: clusters.ask(url, every_key), POLL_SECONDS)
     return int(answer.get("count", 0))

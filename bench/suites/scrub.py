@@ -5,6 +5,7 @@ import re
 import subprocess
 from typing import Any
 
+import checks
 import clusters
 import loads
 import machine
@@ -44,7 +45,7 @@ def main() -> None:
             report = loads.vaultdb(args.vaultdb, cluster.endpoint(0), CLIENTS, (ROUND_SECONDS, 0.0), "put", ("--keys", "100"))
             reports[cluster.scrubbed_bytes() > before].append(report)
         if cluster.leader() != 0:
-            raise clusters.Failed("the node that scrubs no longer leads")
+            raise checks.Failed("the node that scrubs no longer leads")
         described = machine.describe(args.data)
     rows = [["scrubs" if scrubs else "pauses", str(len(found)), rate(found), latency_ms(found)] for scrubs, found in reports.items()]
     print("\n".join([*described, "", *table(["the leader", "rounds", "writes/s", "p50 / p99, ms"], rows)]))

@@ -4,6 +4,7 @@ import statistics
 import subprocess
 import time
 
+import checks
 import clusters
 import machine
 import script
@@ -24,7 +25,7 @@ def run(node: clusters.Cluster, command: str, lines: int = 1, given: str = "") -
     words, began = [node.binary, *command.split(), "--endpoints", node.endpoint(0)], time.monotonic()
     done = subprocess.run(words, input=given, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, check=False)
     if done.returncode != 0 or len(done.stdout.splitlines()) != lines:
-        raise clusters.Failed(f"{command}: {done.stderr} {done.stdout[:200]}")
+        raise checks.Failed(f"{command}: {done.stderr} {done.stdout[:200]}")
     return (time.monotonic() - began) * 1000
 
 

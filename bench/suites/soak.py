@@ -5,6 +5,7 @@ import subprocess
 import tempfile
 import time
 
+import checks
 import clusters
 import machine
 import script
@@ -36,7 +37,7 @@ def sample(cluster, load, seconds, interval):
     while load.poll() is None:
         now = time.monotonic()
         if now - begin > seconds + SLACK_SECONDS:
-            raise clusters.Failed(f"the load did not end within {seconds + SLACK_SECONDS} s")
+            raise checks.Failed(f"the load did not end within {seconds + SLACK_SECONDS} s")
         if now >= due:
             due += interval
             resident = [mib for mib, _ in cluster.memory_mib()]
@@ -65,7 +66,7 @@ def soak(args):
             out.seek(0)
             result = out.read()
         if load.returncode != 0:
-            raise clusters.Failed(f"the load exited with code {load.returncode}\n{result}")
+            raise checks.Failed(f"the load exited with code {load.returncode}\n{result}")
         peaks = [peak for _, peak in cluster.memory_mib()]
     return leader, samples, peaks, result
 

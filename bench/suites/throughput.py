@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterable, Iterator
 from itertools import product
 
+import checks
 import clusters
 import machine
 import script
@@ -114,7 +115,7 @@ class Summary(Suite):
 
 def formation_ms(cluster: clusters.Cluster) -> float:
     write = f"http://{cluster.etcd_endpoint(0)}/v3/kv/put", {"key": "YQ==", "value": "RU5E"}
-    clusters.wait_until("the first write", clusters.START_SECONDS_MAX, lambda: clusters.ask(*write), clusters.FORMED_POLL_SECONDS)
+    checks.wait_until("the first write", clusters.START_SECONDS_MAX, lambda: clusters.ask(*write), clusters.FORMED_POLL_SECONDS)
     return float(time.monotonic() - cluster.started) * 1000
 
 
@@ -128,7 +129,7 @@ def pipelined(cluster: clusters.Cluster, level: str, depth: int, seconds: float)
             answers = b""
             while answers.count(b"\r\n\r\nEND") < depth:
                 if not (piece := connection.recv(65536)):
-                    raise clusters.Failed("the node closed a pipelined connection")
+                    raise checks.Failed("the node closed a pipelined connection")
                 answers += piece
             count += depth
     return count / seconds
@@ -350,7 +351,7 @@ class Reads(Suite):
 
 def cache_counters(node: clusters.Cluster) -> tuple[int, int]:
     """Hits and misses of a single node's cache."""
-    status = clusters.wait_until("the node's status", clusters.ASK_SECONDS_MAX, lambda: clusters.ask(node.url(0, "/status")))
+    status = checks.wait_until("the node's status", clusters.ASK_SECONDS_MAX, lambda: clusters.ask(node.url(0, "/status")))
     return status["store"]["cache"]["hits"], status["store"]["cache"]["misses"]
 
 

@@ -8,6 +8,7 @@ import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import checks
 import clusters
 import loads
 import script
@@ -27,7 +28,7 @@ def write(cluster, keys):
     """Returns the revision."""
     answer = clusters.ask(cluster.url(0, "/key"), dict.fromkeys(keys, VALUE))
     if answer is None:
-        raise clusters.Failed("a write failed")
+        raise checks.Failed("a write failed")
     return answer["revision"]
 
 
@@ -53,11 +54,11 @@ class Receiver:
         started, tails = time.monotonic(), dict.fromkeys(self.watchers, b"")
         while tails:
             if time.monotonic() - started > WAIT_SECONDS_MAX:
-                raise clusters.Failed(f"{len(tails)} watchers got no {marker}; a node needs 3 open files for each")
+                raise checks.Failed(f"{len(tails)} watchers got no {marker}; a node needs 3 open files for each")
             for number, _ in self.poll.poll(1):
                 received = self.watchers[number].recv(1 << 16)
                 if not received:
-                    raise clusters.Failed("a node closed a watch")
+                    raise checks.Failed("a node closed a watch")
                 if number in tails and marker not in (text := tails.pop(number) + received):
                     tails[number] = text[-len(marker):]
         return time.monotonic() - started

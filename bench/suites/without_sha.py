@@ -5,6 +5,7 @@ import struct
 import subprocess
 from pathlib import Path
 
+import checks
 import clusters
 
 GO_SETTINGS = {"GODEBUG": "cpu.sha=off"}
@@ -26,7 +27,7 @@ def copy_of(binary: str, copy: str) -> str:
     def address(suffix: str) -> int:
         found = [int(fields[0], 16) for fields in symbols if fields[-1].endswith(suffix)]
         if len(found) != 1:
-            raise clusters.Failed(f"{binary} has {len(found)} symbols that end with {suffix}, instead of one")
+            raise checks.Failed(f"{binary} has {len(found)} symbols that end with {suffix}, instead of one")
         return found[0]
 
     source = address(WITH_INSTRUCTIONS)

@@ -9,6 +9,7 @@ import subprocess
 import threading
 import time
 
+import checks
 import clusters
 import docker_cli
 from processes import NODES, RESTART_CODE, RESTORE_SECONDS_MAX, execute, free_shift
@@ -49,13 +50,13 @@ class Containers:
         try:
             self.ids = execute([self.stack, "up"], UP_SECONDS_MAX, self.environment).split()
             if len(self.ids) != self.nodes:
-                raise clusters.Failed(f"{len(self.ids)} containers instead of {self.nodes}")
-            clusters.wait_until("five containers form a cluster", clusters.START_SECONDS_MAX, self.formed)
+                raise checks.Failed(f"{len(self.ids)} containers instead of {self.nodes}")
+            checks.wait_until("five containers form a cluster", clusters.START_SECONDS_MAX, self.formed)
         except BaseException as error:
             tails = self.log_tails()
             self.down()
-            if isinstance(error, clusters.Failed):
-                raise clusters.Failed(f"{error}\n{tails}") from None
+            if isinstance(error, checks.Failed):
+                raise checks.Failed(f"{error}\n{tails}") from None
             raise
         self.restarter.start()
         self.watch_exits()
@@ -136,7 +137,7 @@ class Containers:
             for node in due:
                 try:
                     docker_cli.call("start", self.ids[node])
-                except clusters.Failed as error:
+                except checks.Failed as error:
                     self.broken = str(error)
                     return
                 self.note(node, "restarted")

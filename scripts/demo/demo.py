@@ -15,6 +15,7 @@ import tempfile
 import time
 
 import api
+import checks
 import clusters
 import history
 import last_act
@@ -105,11 +106,11 @@ class Demo:
         self.terminal.log("runner", f"five voters; HTTP on localhost, ports {', '.join(map(str, ports))}")
         written = api.call(ports[0], "POST", "/key", b'{"user1": "batman"}', seconds=clusters.START_SECONDS_MAX)
         if written is None or written[0] != 200:
-            raise clusters.Failed(f"the first write failed: {written}")
+            raise checks.Failed(f"the first write failed: {written}")
         for node, port in enumerate(ports):
             read = api.call(port, "GET", "/key/user1", seconds=clusters.START_SECONDS_MAX)
             if read is None or api.parsed(read[1]) != {"user1": "batman"}:
-                raise clusters.Failed(f"node{node} does not return what was written to node0: {read}")
+                raise checks.Failed(f"node{node} does not return what was written to node0: {read}")
         self.terminal.log("service", "a write to node0 can be read from all five nodes")
 
     def run_steps(self, cluster):
@@ -145,7 +146,7 @@ class Demo:
             experiment.result = None
             try:
                 steps.STEPS[name](experiment, turn)
-            except clusters.Failed as error:
+            except checks.Failed as error:
                 experiment.result = experiment.result or Result(f"step {name}", time.monotonic() - self.terminal.start)
                 experiment.result.failure = str(error)
                 self.terminal.log("failed", str(error))
@@ -158,17 +159,17 @@ class Demo:
     def wait_healthy(self, cluster):
         def healthy():
             if cluster.broken:
-                raise clusters.Failed(cluster.broken)
+                raise checks.Failed(cluster.broken)
             return self.watch.problem() is None
 
-        clusters.wait_until("the five nodes are healthy", HEALTHY_SECONDS_MAX, healthy)
+        checks.wait_until("the five nodes are healthy", HEALTHY_SECONDS_MAX, healthy)
 
     def clear_faults(self, cluster):
         for port in cluster.ports:
             api.call(port, "DELETE", "/v1/faults")
         try:
             self.wait_healthy(cluster)
-        except clusters.Failed as error:
+        except checks.Failed as error:
             self.failures.append(f"{error} at the end: {self.watch.problem()}")
 
 
@@ -216,7 +217,7 @@ def main():
         demo = Demo(args, directory, log_file)
         try:
             found = demo.run()
-        except clusters.Failed as error:
+        except checks.Failed as error:
             print(f"demo: {error}", file=sys.stderr)
             return 1
     if args.json:

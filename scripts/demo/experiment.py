@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass
 
 import api
-import clusters
+import checks
 import history
 from load import PREFIX, outcome
 
@@ -81,7 +81,7 @@ class Experiment:
         self.damaged = [0] * cluster.nodes
 
     def leader(self):
-        return clusters.wait_until("a leader", SERVING_SECONDS_MAX, self.watch.leader)
+        return checks.wait_until("a leader", SERVING_SECONDS_MAX, self.watch.leader)
 
     def any_node(self):
         return self.random.randrange(self.cluster.nodes)
@@ -102,7 +102,7 @@ class Experiment:
         answer = api.call(self.cluster.ports[node], "POST", "/v1/faults", body, {"Content-Type": "application/json"})
         if answer is None or answer[0] != 200:
             reason = "no response" if answer is None else f"{answer[0]} {api.parsed(answer[1]).get('detail', '')}"
-            raise clusters.Failed(f"node{node} rejected the fault {kind}: {reason}")
+            raise checks.Failed(f"node{node} rejected the fault {kind}: {reason}")
 
     def end_fault(self, seconds_min):
         """Clears the fault on all nodes once it has lasted this long."""
@@ -116,10 +116,10 @@ class Experiment:
         def checked():
             found = check()
             if (found is None or found is False) and self.cluster.broken:
-                raise clusters.Failed(self.cluster.broken)
+                raise checks.Failed(self.cluster.broken)
             return found
 
-        return clusters.wait_until(what, limit, checked, POLL_SECONDS)
+        return checks.wait_until(what, limit, checked, POLL_SECONDS)
 
     def wait_detected(self, nodes=None, components=None, seen=None):
         """Waits for an event that detects the fault, on one of `nodes` and about one of `components` if they are given, or until
@@ -166,8 +166,8 @@ class Experiment:
 
         try:
             self.wait("the cluster is healthy", self.result.lasts + HEALTHY_SECONDS_MAX, healthy)
-        except clusters.Failed as error:
-            raise clusters.Failed(f"{error} ({problem})") from None
+        except checks.Failed as error:
+            raise checks.Failed(f"{error} ({problem})") from None
         now = time.monotonic()
         self.result.healthy = now - self.moment
         self.result.healed_by = self.repair(repaired_node) or by

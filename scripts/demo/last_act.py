@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import api
-import clusters
+import checks
 import history
 import load
 import verdict
@@ -73,7 +73,7 @@ def wait_archived(run: Experiment) -> float:
     try:
         revision = verdict.current_revision(run.cluster.ports[0])
     except (OSError, http.client.HTTPException) as error:
-        raise clusters.Failed(f"node0 does not report its revision: {error}") from None
+        raise checks.Failed(f"node0 does not report its revision: {error}") from None
 
     def archived() -> bool:
         return any(status and (status["backup"]["revision"] or 0) >= revision for status in run.watch.statuses())
@@ -109,7 +109,7 @@ def play(run: Experiment, earlier: Sequence[history.Request]) -> Loss:
     """`run.load` has not started yet, and writes below PREFIX. `earlier`: the writes of the other steps."""
     try:
         result, archived = destroy_and_restore(run)
-    except clusters.Failed as error:
+    except checks.Failed as error:
         run.terminal.log("failed", str(error))
         return Loss(reasons=[str(error)])
     run.terminal.show(result.line())

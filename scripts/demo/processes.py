@@ -7,6 +7,7 @@ import subprocess
 import threading
 import time
 
+import checks
 import clusters
 
 NODES = 5
@@ -31,9 +32,9 @@ def execute(command, seconds, environment=None):
             command, capture_output=True, text=True, timeout=seconds, check=False, env=environment, stdin=subprocess.DEVNULL
         )
     except subprocess.TimeoutExpired:
-        raise clusters.Failed(f"{' '.join(command)}: not done within {seconds} s") from None
+        raise checks.Failed(f"{' '.join(command)}: not done within {seconds} s") from None
     if done.returncode != 0:
-        raise clusters.Failed(f"{' '.join(command)}: exit code {done.returncode}\n{done.stderr[-clusters.LOG_TAIL_BYTES:]}")
+        raise checks.Failed(f"{' '.join(command)}: exit code {done.returncode}\n{done.stderr[-clusters.LOG_TAIL_BYTES:]}")
     return done.stdout
 
 
@@ -43,7 +44,7 @@ def free_shift(*first_ports):
         shift = random.randrange(SHIFT_MAX)
         if all(clusters.port_is_free(first + shift + node) for first in first_ports for node in range(NODES)):
             return shift
-    raise clusters.Failed("no free ports")
+    raise checks.Failed("no free ports")
 
 
 class Processes(clusters.BootstrappedVaultDb):

@@ -3,7 +3,7 @@
 import http.client
 
 import api
-import clusters
+import checks
 import history
 import load
 from experiment import SERVING_SECONDS_MAX, Experiment
@@ -228,7 +228,7 @@ def check_listing(run, node):
     try:
         for key, value in api.listing(run.cluster.ports[node], load.PREFIX, "consistency=stale", REFUSED_SECONDS_MAX):
             if value != history.value_of(key, run.token):
-                raise clusters.Failed(f"{name(node)} returned a value for {key} that was never written")
+                raise checks.Failed(f"{name(node)} returned a value for {key} that was never written")
     except (OSError, http.client.HTTPException, ValueError):
         return
 
@@ -237,7 +237,7 @@ def check_refuses(run, node):
     """A node of the minority must not acknowledge a write."""
     _, state, answer = run.write(node, REFUSED_SECONDS_MAX)
     if state == history.ACKNOWLEDGED:
-        raise clusters.Failed(f"{name(node)} acknowledged a write without a majority")
+        raise checks.Failed(f"{name(node)} acknowledged a write without a majority")
     if answer:
         code = api.parsed(answer[1]).get("code", "")
         run.terminal.log("service", f"{name(node)}, in the minority, refuses a write: {answer[0]} {code}")

@@ -19,6 +19,7 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
 
+import checks
 import clusters
 from answers import TIMEOUT_SECONDS, Answer
 from facts import Fact, essential, parse, render, words
@@ -143,7 +144,7 @@ class Replay:
                 continue
             try:
                 answer = self._step(session, step, expected)
-            except (OSError, LookupError, TypeError, ValueError, subprocess.TimeoutExpired, clusters.Failed) as error:
+            except (OSError, LookupError, TypeError, ValueError, subprocess.TimeoutExpired, checks.Failed) as error:
                 logs = "\n".join(map(clusters.log_tail, session.directory.glob("*.log")))
                 self.failures.append(f"{place}: {error!r}\n{logs}")
                 return

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from string import Template
 
+import checks
 import clusters
 import command_lines
 from answers import TIMEOUT_SECONDS, Answer, Request, of_json_lines, over_grpc, over_http, protobuf
@@ -125,7 +126,7 @@ class Session:
                 return False
 
         node = self.nodes[name] = clusters.spawn([self.binary, *arguments], self.directory / f"{name}.log", environment, self.directory)
-        clusters.wait_until(f"{name} is ready", TIMEOUT_SECONDS, lambda: node.poll() is not None or is_ready(), POLL_SECONDS)
+        checks.wait_until(f"{name} is ready", TIMEOUT_SECONDS, lambda: node.poll() is not None or is_ready(), POLL_SECONDS)
         code = node.returncode
         return Answer(words("ready" if code is None else f"exit={code}"))
 

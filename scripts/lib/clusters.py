@@ -15,12 +15,12 @@ import time
 import urllib.parse
 
 import command_lines
+from checks import Failed, wait_until
 from endpoint import Endpoint
 
 START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 15
 ASK_SECONDS_MAX = 2
-POLL_SECONDS = 0.1
 FORMED_POLL_SECONDS = 0.02
 LOG_TAIL_BYTES = 3000
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -30,10 +30,6 @@ IDLE_PROBE_SECONDS = 0.5
 IDLE_SECONDS_MAX = 60
 # From the HTTP port of a VaultDB node to its port for the etcd API.
 ETCD_API_SHIFT = 6000
-
-
-class Failed(Exception):
-    """Why there is no result: one message for the user."""
 
 
 def ask(url, body=None, headers=None, tls=None, seconds=ASK_SECONDS_MAX):
@@ -56,18 +52,6 @@ def etcd_leader(urls: dict[int, str], tls: ssl.SSLContext | None = None) -> int 
         leaders.add(status.get("leader"))
         nodes[status["header"]["member_id"]] = node
     return nodes.get(leaders.pop()) if len(leaders) == 1 else None
-
-
-def wait_until(what, seconds, check, poll_seconds=POLL_SECONDS):
-    """Returns the first result of `check` that is neither None nor False."""
-    deadline = time.monotonic() + seconds
-    while True:
-        value = check()
-        if value is not None and value is not False:
-            return value
-        if time.monotonic() >= deadline:
-            raise Failed(f"{what}: not within {seconds:g} s")
-        time.sleep(poll_seconds)
 
 
 def spawn(command, log, environment, directory=None) -> subprocess.Popen[bytes]:

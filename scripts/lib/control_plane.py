@@ -7,7 +7,7 @@ import json
 import secrets
 from pathlib import Path
 
-import clusters
+import checks
 from certified import Store
 from kubernetes_api import Api
 from programs import Server
@@ -87,11 +87,11 @@ class ControlPlane:
     def wait_for(self, path: str) -> None:
         def answers() -> bool:
             if not self.servers[API_SERVER].is_running():
-                raise clusters.Failed(f"the API server on {self.store.name} has exited")
+                raise checks.Failed(f"the API server on {self.store.name} has exited")
             self.restart_exited_controllers()
             return self.api.send("GET", path)[0] == 200
 
         try:
-            clusters.wait_until(f"the API server on {self.store.name} serves {path}", START_SECONDS_MAX, answers, POLL_SECONDS)
-        except clusters.Failed as error:
-            raise clusters.Failed("\n".join([str(error), *(server.log_tail() for server in self.servers.values())])) from None
+            checks.wait_until(f"the API server on {self.store.name} serves {path}", START_SECONDS_MAX, answers, POLL_SECONDS)
+        except checks.Failed as error:
+            raise checks.Failed("\n".join([str(error), *(server.log_tail() for server in self.servers.values())])) from None

@@ -5,7 +5,7 @@ import subprocess
 import uuid
 from typing import Any
 
-from clusters import Failed
+from checks import Failed
 
 COMMAND_SECONDS_MAX = 300
 LOG_TAIL_LINES = 30

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
-import clusters
+import checks
 from endpoint import NO_ANSWER, Endpoint, exchange
 
 Object = dict[str, Any]
@@ -46,11 +46,11 @@ class Api:
             answers.append(self.send(method, path, body))
             return not is_transient(answers[-1][0])
 
-        with contextlib.suppress(clusters.Failed):
-            clusters.wait_until(path, RETRY_SECONDS_MAX, attempt)
+        with contextlib.suppress(checks.Failed):
+            checks.wait_until(path, RETRY_SECONDS_MAX, attempt)
         status, answer = answers[-1]
         if not (200 <= status < 300 or len(answers) > 1 and (method, status) in (("POST", 409), ("DELETE", 404))):
-            raise clusters.Failed(f"{method} {path}: status {status} after {len(answers)} attempts: {answer[:1000]!r}")
+            raise checks.Failed(f"{method} {path}: status {status} after {len(answers)} attempts: {answer[:1000]!r}")
         return answer
 
     def get(self, path: str) -> Object:

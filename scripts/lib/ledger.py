@@ -9,7 +9,7 @@ import threading
 import uuid
 from collections.abc import Collection, Iterable, Mapping
 
-from clusters import Failed
+from checks import Failed
 from endpoint import exchange
 from nodes import Item, Node
 

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+import checks
 import clusters
 import programs
 
@@ -41,7 +42,7 @@ class Machine:
 class Network:
     def __init__(self, subnet: str = SUBNET) -> None:
         if OWN_NETWORK_ADDRESS not in ip("address show dev lo"):
-            raise clusters.Failed("this test changes the network, so it must run under scripts/own-network.sh")
+            raise checks.Failed("this test changes the network, so it must run under scripts/own-network.sh")
         self.subnet = ipaddress.ip_network(subnet)
         self.own_address = self.address(SWITCH_NUMBER)
         # The key is the host name.
@@ -89,7 +90,7 @@ class Network:
         holder = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo && exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.holders.append(holder)
         if not holder.stdout or not holder.stdout.readline():
-            raise clusters.Failed("cannot create a network namespace")
+            raise checks.Failed("cannot create a network namespace")
         self.machines[host] = self.connect(len(self.holders), holder.pid)
         self.drop_frames()
         return self.machines[host]

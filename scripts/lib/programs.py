@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import checks
 import clusters
 
 # No update checks, no look-ups of cloud credentials, and no session bus, which a library in Vault would start.
@@ -38,7 +39,7 @@ def run(
 def succeeded(done: subprocess.CompletedProcess[str]) -> str:
     """Returns the output of a command that must have succeeded."""
     if done.returncode != 0:
-        raise clusters.Failed(f"{done.args}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
+        raise checks.Failed(f"{done.args}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
     return done.stdout
 
 
@@ -48,7 +49,7 @@ def output(*command: Any, **options: Any) -> str:
 
 def wait_until(what: str, check: Callable[[], Any]) -> Any:
     """Returns the first result of `check` that is true."""
-    return clusters.wait_until(what, WAIT_SECONDS_MAX, lambda: check() or None, POLL_SECONDS)
+    return checks.wait_until(what, WAIT_SECONDS_MAX, lambda: check() or None, POLL_SECONDS)
 
 
 class Server:
@@ -72,9 +73,9 @@ class Server:
 
     def wait_until(self, what: str, seconds: float, check: Callable[[], bool]) -> None:
         """Fails at once if the program exits first."""
-        clusters.wait_until(what, seconds, lambda: check() or not self.is_running())
+        checks.wait_until(what, seconds, lambda: check() or not self.is_running())
         if not self.is_running() and not check():
-            raise clusters.Failed(f"{what}: it has exited with code {self.process.returncode}")
+            raise checks.Failed(f"{what}: it has exited with code {self.process.returncode}")
 
     def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
         self.process.send_signal(how)

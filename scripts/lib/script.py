@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 
-import clusters
+import checks
 import machine
 
 
@@ -80,7 +80,7 @@ def run(main):
         with machine.warn_of_busy_host():
             status = main()
         sys.exit(status)
-    except clusters.Failed as error:
+    except checks.Failed as error:
         sys.exit(f"bench: {error}")
     except KeyboardInterrupt:
         sys.exit(130)

@@ -7,6 +7,7 @@ import ssl
 import subprocess
 from pathlib import Path
 
+import checks
 import clusters
 import pages
 from endpoint import Endpoint
@@ -49,7 +50,7 @@ class Deployment:
 
     def wait_ready(self):
         for port in (*range(PORTS["direct"], PORTS["direct"] + NODES), *PORTS.values()):
-            clusters.wait_until(f"port {port} is ready (see {self.directory})", SECONDS_MAX, self.endpoint(port).is_ready)
+            checks.wait_until(f"port {port} is ready (see {self.directory})", SECONDS_MAX, self.endpoint(port).is_ready)
 
     @contextlib.contextmanager
     def stopped(self, *nodes):

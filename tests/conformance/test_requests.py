@@ -5,7 +5,7 @@ import os
 import re
 import ssl
 
-import clusters
+import checks
 import pages
 import pytest
 from conftest import LIBRARIES
@@ -106,10 +106,10 @@ def test_a_waiter_that_has_left_loses_its_place(deployment, route):
     node.call("POST", path, {"ttl": "1h"})
     waiter = deployment.endpoint(PORTS[route]).connect()
     waiter.request("POST", f"{path}?timeout=60s", '{"ttl": "1h"}', deployment.headers)
-    clusters.wait_until("the request waits", SECONDS_MAX, lambda: node.call("GET", path)["waiting"] == 1)
+    checks.wait_until("the request waits", SECONDS_MAX, lambda: node.call("GET", path)["waiting"] == 1)
     waiter.close()
     # At its timeout, the request would leave anyway.
-    clusters.wait_until("nobody waits", 40, lambda: node.call("GET", path)["waiting"] == 0)
+    checks.wait_until("nobody waits", 40, lambda: node.call("GET", path)["waiting"] == 0)
 
 
 @pytest.mark.long

@@ -5,7 +5,7 @@ import os
 import threading
 from urllib.parse import quote
 
-import clusters
+import checks
 from conftest import LIBRARIES
 from deployment import PORTS, SECONDS_MAX
 
@@ -62,12 +62,12 @@ def write(deployment, key):
         status, body = node.request("PUT", "/v1/kv/" + quote(key), VALUE.encode(), once)
         return status == 200 and json.loads(body)["revision"]
 
-    return clusters.wait_until("a write succeeds", SECONDS_MAX, attempt)
+    return checks.wait_until("a write succeeds", SECONDS_MAX, attempt)
 
 
 def wait_for_all(watchers, what, condition):
     for name, watcher in watchers.items():
-        clusters.wait_until(f"{name} {what}", SECONDS_MAX, lambda name=name, watcher=watcher: condition(name, watcher.state()))
+        checks.wait_until(f"{name} {what}", SECONDS_MAX, lambda name=name, watcher=watcher: condition(name, watcher.state()))
 
 
 def wait_for_refusals(watchers):

@@ -3,6 +3,7 @@
 import contextlib
 import json
 
+import checks
 import clusters
 import grpc
 from aetcd import rpc
@@ -35,8 +36,8 @@ def wait_for(standby, what, condition, node=0):
         return seen if seen and condition(seen) else None
 
     try:
-        return clusters.wait_until(what, servers.WAIT_SECONDS_MAX, check)
-    except clusters.Failed as error:
+        return checks.wait_until(what, servers.WAIT_SECONDS_MAX, check)
+    except checks.Failed as error:
         raise AssertionError(f"{error}\n{json.dumps(seen)}\n{standby.log_tails()}") from None
 
 
@@ -75,8 +76,8 @@ def patiently(action, *arguments):
             return None
 
     try:
-        return clusters.wait_until(action.__name__, servers.WAIT_SECONDS_MAX, attempt)
-    except clusters.Failed as error:
+        return checks.wait_until(action.__name__, servers.WAIT_SECONDS_MAX, attempt)
+    except checks.Failed as error:
         raise AssertionError(f"{error}: {last}") from None
 
 

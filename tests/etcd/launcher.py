@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Any
 
 import certified
-import clusters
+import checks
 import command_lines
 import programs
 from endpoint import Endpoint
@@ -110,7 +110,7 @@ class Launcher:
         servers.output(ETCDUTL, "snapshot", "restore", snapshot, *member, *flags, cwd=self.home)
 
     def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
-        clusters.wait_until(what, servers.WAIT_SECONDS_MAX, condition, 0.1)
+        checks.wait_until(what, servers.WAIT_SECONDS_MAX, condition, 0.1)
 
     def probe(self, number: int) -> str:
         """The answer of /readyz, or nothing."""
@@ -145,7 +145,7 @@ class Launcher:
             def votes(number: int = number) -> bool:
                 return not self.json(number, "endpoint status")[0]["Status"].get("isLearner")
 
-            clusters.wait_until(f"m{number} votes", servers.WAIT_SECONDS_MAX, votes)
+            checks.wait_until(f"m{number} votes", servers.WAIT_SECONDS_MAX, votes)
 
     def stop(self, *numbers: int) -> None:
         for number in numbers:
@@ -208,7 +208,7 @@ class Launcher:
         return done
 
     def insist(self, number: int, line: str) -> None:
-        clusters.wait_until(line, servers.WAIT_SECONDS_MAX, lambda: self.run(number, line).returncode == 0, 0.2)
+        checks.wait_until(line, servers.WAIT_SECONDS_MAX, lambda: self.run(number, line).returncode == 0, 0.2)
 
     def error(self, number: int, line: str, certificate: str = "root") -> str:
         done = self.run(number, line, certificate)

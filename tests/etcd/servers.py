@@ -8,6 +8,7 @@ import pathlib
 import shutil
 import tempfile
 
+import checks
 import clusters
 import grpc
 import pages
@@ -84,7 +85,7 @@ def url(cluster, node=0):
 
 
 def member_id(cluster, node):
-    status = clusters.wait_until("status", WAIT_SECONDS_MAX, lambda: clusters.ask(f"{url(cluster, node)}/v3/maintenance/status", {}))
+    status = checks.wait_until("status", WAIT_SECONDS_MAX, lambda: clusters.ask(f"{url(cluster, node)}/v3/maintenance/status", {}))
     return status["header"]["member_id"]
 
 

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from typing import Any
 
+import checks
 import clusters
 import pytest
 from aetcd import rpc
@@ -115,7 +116,7 @@ def test_keys_and_leases_move_in_and_back(etcd: clusters.Cluster, vaultdb: clust
 
 def test_users_move_in_and_back(etcd: clusters.Cluster, tmp_path: pathlib.Path) -> None:
     def answers(cluster: clusters.Cluster) -> list[str]:
-        with pytest.raises(clusters.Failed, match="permission denied"):
+        with pytest.raises(checks.Failed, match="permission denied"):
             etcdctl(cluster, "--user ada:horse put other 1")
         return [etcdctl(cluster, "--user ada:horse put app/a 1"), *(etcdctl(cluster, f"--user root:secret {line}") for line in QUESTIONS)]
 
@@ -135,7 +136,7 @@ def test_users_move_in_and_back(etcd: clusters.Cluster, tmp_path: pathlib.Path) 
         assert "auth: enabled\nomitted tokens: 1" in node.as_admin(*save)
     restore_etcd(etcd, file)
     etcd.restart(0)
-    clusters.wait_until("etcd runs", servers.WAIT_SECONDS_MAX, lambda: clusters.ask(etcd.url(0, "/version")))
+    checks.wait_until("etcd runs", servers.WAIT_SECONDS_MAX, lambda: clusters.ask(etcd.url(0, "/version")))
     assert answers(etcd) == expected
 
 

@@ -3,7 +3,7 @@
 import json
 import pathlib
 
-import clusters
+import checks
 
 import following
 import servers
@@ -69,7 +69,7 @@ def test_clients_of_a_vaultdb_work_unchanged_and_revocations_arrive(tmp_path):
         following.kill(standby)
         following.restart(standby)
         source.as_admin("token", "revoke", "early")
-        clusters.wait_until("the revocation", servers.WAIT_SECONDS_MAX, lambda: "early" not in standby.as_admin("token", "list") or None)
+        checks.wait_until("the revocation", servers.WAIT_SECONDS_MAX, lambda: "early" not in standby.as_admin("token", "list") or None)
         source.as_admin("token", "revoke", "late")
         standby.as_admin("follow", "promote")
 
@@ -110,7 +110,7 @@ def test_users_and_roles_of_an_etcd_are_taken_and_their_passwords_are_set_here(e
             status = json.loads(standby.as_admin("follow", "status", "--output", "json"))
             return status["credentials"]["missing"][1].endswith(": root") or None
 
-        clusters.wait_until("the next look at the source", servers.WAIT_SECONDS_MAX, lacks_only_root)
+        checks.wait_until("the next look at the source", servers.WAIT_SECONDS_MAX, lacks_only_root)
         standby.as_admin("follow", "promote")
         succeeds(etcdctl(standby, "ada:new", "put", "app/a", "1"))
         fails(etcdctl(standby, "ada:new", "put", "other", "1"), "permission denied")

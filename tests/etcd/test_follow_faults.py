@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import threading
 
+import checks
 import clusters
 import grpc
 import pytest
@@ -101,7 +102,7 @@ class Load(contextlib.ExitStack):
                     job.result()
             return condition()
 
-        clusters.wait_until(what, servers.WAIT_SECONDS_MAX, check)
+        checks.wait_until(what, servers.WAIT_SECONDS_MAX, check)
 
     def advance(self):
         goal = self.written + REVISIONS_PER_STAGE

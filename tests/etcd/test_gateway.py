@@ -7,7 +7,7 @@ import json
 import re
 import select
 
-import clusters
+import checks
 import pytest
 
 import servers
@@ -71,7 +71,7 @@ def call(cluster, path, fields):
 
 
 def wait_for_keys(cluster, count):
-    clusters.wait_until(f"{count} keys", servers.WAIT_SECONDS_MAX, lambda: f'"count": "{count}"' in call(cluster, *EVERYTHING))
+    checks.wait_until(f"{count} keys", servers.WAIT_SECONDS_MAX, lambda: f'"count": "{count}"' in call(cluster, *EVERYTHING))
 
 
 def assert_equal(answers, etcd, vaultdb):

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import checks
 import clusters
 import jwt
 import pytest
@@ -229,17 +230,17 @@ class Native:
             status = self.cluster.status(0)
             return bool(status) and is_expected(json.dumps(status["health"]))
 
-        clusters.wait_until("the health changes", servers.WAIT_SECONDS_MAX, matches)
+        checks.wait_until("the health changes", servers.WAIT_SECONDS_MAX, matches)
 
     def wait_for_line(self, text):
-        clusters.wait_until(text, servers.WAIT_SECONDS_MAX, lambda: text in self.log())
+        checks.wait_until(text, servers.WAIT_SECONDS_MAX, lambda: text in self.log())
 
     def trust(self, content, new_token):
         """Replaces the file, and waits until a token of its keys counts."""
         self.file.with_suffix(".new").write_bytes(content if isinstance(content, bytes) else json.dumps({"keys": content}).encode())
         self.file.with_suffix(".new").replace(self.file)
         headers = {"Authorization": f"Bearer {new_token}"}
-        clusters.wait_until("new keys", servers.WAIT_SECONDS_MAX, lambda: self.http.request("GET", "/v1/kv/app/a", None, headers)[0] == 200)
+        checks.wait_until("new keys", servers.WAIT_SECONDS_MAX, lambda: self.http.request("GET", "/v1/kv/app/a", None, headers)[0] == 200)
 
 
 @pytest.fixture
@@ -302,7 +303,7 @@ def test_a_bad_file_locks_out_only_the_tokens_of_its_issuer(two_issuers: tuple[N
     native.cluster.processes[0].wait(servers.WAIT_SECONDS_MAX)
     native.cluster.restart(0)
     native.wait_for_health(lambda health: f"{native.file}: it is empty; refusing" in health)
-    clusters.wait_until("the node is ready", servers.WAIT_SECONDS_MAX, lambda: native.http.request("GET", "/readyz")[0] == 200)
+    checks.wait_until("the node is ready", servers.WAIT_SECONDS_MAX, lambda: native.http.request("GET", "/readyz")[0] == 200)
     assert [native.status(token) for token in tokens] == [401, 403]
 
     native.trust(public_pem(native.key), tokens[0])

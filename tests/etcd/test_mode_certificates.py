@@ -3,7 +3,7 @@
 import shutil
 import ssl
 
-import clusters
+import checks
 import pytest
 
 import servers
@@ -165,5 +165,5 @@ def test_a_new_authority_for_peers_counts_without_a_restart(site):
     site.error(1, "get a --consistency=s --command-timeout=2s")
     shutil.copy(site.home / "both.pem", site.home / "peers.pem")
     # The file is read once a minute.
-    clusters.wait_until("the file is read", 180, lambda: "the new CAs for peers are in use" in site.log(0))
+    checks.wait_until("the file is read", 180, lambda: "the new CAs for peers are in use" in site.log(0))
     site.insist(1, "get a --consistency=s")

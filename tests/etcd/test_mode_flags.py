@@ -7,7 +7,7 @@ import socket
 import ssl
 import time
 
-import clusters
+import checks
 import pytest
 from endpoint import Endpoint
 
@@ -123,7 +123,7 @@ def test_the_quota_refuses_values_until_space_is_freed(site: Launcher) -> None:
         return servers.ask(f"{site.url(0)}/v3/kv/put", {"key": base64.b64encode(b"k%d" % number).decode(), "value": value}) is None
 
     numbers = iter(range(1_000))
-    clusters.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: is_refused(next(numbers)), 0.05)
+    checks.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: is_refused(next(numbers)), 0.05)
     assert "database space exceeded" in site.error(0, "put a 1")
     assert "NOSPACE" in site.ctl(0, "alarm list")
     site.ctl(0, "snapshot save full.db")
@@ -167,8 +167,8 @@ def test_a_certificate_may_do_everything_until_auth_is_enabled(site: Launcher, i
             assert "deadline exceeded" in site.error(0, "get a", certificate)
         return reason in site.log(0)
 
-    clusters.wait_until("an anonymous client is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("", "has presented no certificate"))
-    clusters.wait_until("a stranger is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("stranger", "the client certificate"))
+    checks.wait_until("an anonymous client is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("", "has presented no certificate"))
+    checks.wait_until("a stranger is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("stranger", "the client certificate"))
     for line in ["put a 1", "defrag", "snapshot save saved.db", "user add root:secret", "user add ada --no-password", "auth enable"]:
         site.ctl(0, line, "ada")
     assert site.ctl(0, "--user root:secret get a", "ada") == "a\n1\n"

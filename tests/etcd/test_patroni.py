@@ -4,6 +4,7 @@ import contextlib
 import shlex
 import time
 
+import checks
 import clusters
 import pytest
 
@@ -57,7 +58,7 @@ def writers(members):
 
 
 def wait_until(what, check, seconds=SETUP_SECONDS_MAX):
-    clusters.wait_until(what, seconds, lambda: bool(check()), POLL_SECONDS)
+    checks.wait_until(what, seconds, lambda: bool(check()), POLL_SECONDS)
 
 
 def wait_for_replicas(cluster, leader):

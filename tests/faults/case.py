@@ -9,7 +9,7 @@ import sys
 import traceback
 from pathlib import Path
 
-from clusters import Failed
+from checks import Failed
 from nodes import Site
 
 from scenarios import SCENARIOS

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import clusters
-from clusters import Failed
+from checks import Failed
 from name_server import NameServer
 from networks import Network
 from nodes import Node, Site

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import clusters
+import checks
 import command_lines
 import docker_cli
 from endpoint import Endpoint
@@ -22,7 +22,7 @@ SAMPLE_SECONDS = 0.01
 
 def expect(condition: object, text: str) -> None:
     if not condition:
-        raise clusters.Failed(text)
+        raise checks.Failed(text)
 
 
 def free_ports(count: int) -> list[int]:
@@ -87,4 +87,4 @@ class Node(Endpoint):
                 self.expect_running()
             return condition()
 
-        clusters.wait_until(what, WAIT_SECONDS_MAX, check, POLL_SECONDS)
+        checks.wait_until(what, WAIT_SECONDS_MAX, check, POLL_SECONDS)

@@ -8,7 +8,7 @@ import sys
 import time
 
 import docker_cli
-from clusters import Failed
+from checks import Failed
 from skips import report_skip
 
 from cases import LOADS, Size

@@ -6,6 +6,7 @@ import resource
 import threading
 import time
 
+import checks
 import clusters
 import machine
 import script
@@ -54,7 +55,7 @@ def fill(port):
 def expect_ok(port, *request):
     status, body = exchange(port, *request)
     if status != 200:
-        raise clusters.Failed(f"{request[0]} {request[1]}: {status} {body.decode(errors='replace')}")
+        raise checks.Failed(f"{request[0]} {request[1]}: {status} {body.decode(errors='replace')}")
 
 
 class Probe:

@@ -5,7 +5,7 @@ import time
 import types
 import unittest
 
-import clusters
+import checks
 import experiment
 import steps
 from terminal import Terminal
@@ -36,7 +36,7 @@ class ExperimentTest(unittest.TestCase):
 
     def test_an_undetected_fault_fails_the_step(self):
         self.add_event(1, "fault_injected")
-        with self.assertRaisesRegex(clusters.Failed, "detected: not within"):
+        with self.assertRaisesRegex(checks.Failed, "detected: not within"):
             self.experiment.wait_detected()
 
     def test_an_observation_counts_without_an_event(self):
@@ -55,7 +55,7 @@ class ExperimentTest(unittest.TestCase):
         self.add_event(0, "panicked", after=0.1)
         self.add_event(1, "hung", component="raft", after=0.8)
         self.add_event(1, "restarted", component="raft", after=0.81)
-        with self.assertRaisesRegex(clusters.Failed, "dispatcher is replaced: not within"):
+        with self.assertRaisesRegex(checks.Failed, "dispatcher is replaced: not within"):
             self.experiment.wait_replaced(1, "dispatcher")
         self.add_event(1, "restarted", component="dispatcher", after=0.83)
         self.experiment.wait_replaced(1, "dispatcher")
@@ -79,7 +79,7 @@ class ExperimentTest(unittest.TestCase):
 
     def test_a_broken_node_fails_the_step(self):
         self.experiment.cluster.broken = "node1 exited with code 1"
-        with self.assertRaisesRegex(clusters.Failed, "exited with code 1"):
+        with self.assertRaisesRegex(checks.Failed, "exited with code 1"):
             self.experiment.wait("anything", 60, lambda: None)
 
 

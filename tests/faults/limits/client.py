@@ -13,7 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from clusters import Failed
+from checks import Failed
 from endpoint import NO_ANSWER
 from ledger import Ledger
 from nodes import Item, Node, parse_items

@@ -7,7 +7,7 @@ import os
 import pprint
 
 import programs
-from clusters import Failed
+from checks import Failed
 
 from limits.client import Client
 from limits.cluster import MEMORY_MIB, Cluster

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from clusters import Failed
+from checks import Failed
 from nodes import Node
 
 import advice

@@ -4,9 +4,9 @@ import shutil
 import time
 from pathlib import Path
 
-import clusters
+import checks
 import programs
-from clusters import Failed
+from checks import Failed
 from nodes import NativeNode, Node
 
 import advice
@@ -140,7 +140,7 @@ class Remedies:
         reader.restore(backup)
         reader.start()
         seconds = self.cluster.supervisor.wait_seconds_max
-        self.clients.excuse_saved(clusters.wait_until("the restored backup serves its keys", seconds, reader.items))
+        self.clients.excuse_saved(checks.wait_until("the restored backup serves its keys", seconds, reader.items))
         reader.stop()
         reader.wipe()
         backup.unlink()
