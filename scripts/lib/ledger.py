@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from checks import Failed
 from endpoint import exchange
-from nodes import Item, Node
+from sites import Item, SiteNode
 
 SMALL_BYTES = 32
 # A state is the hash of a value and its lease, so that large values take no memory.
@@ -57,7 +57,7 @@ class Ledger:
         with self.lock:
             return set(self.acknowledged)
 
-    def write(self, node: Node, cluster_id: str | None = None, size: int = SMALL_BYTES, key: str = "") -> str | None:
+    def write(self, node: SiteNode, cluster_id: str | None = None, size: int = SMALL_BYTES, key: str = "") -> str | None:
         """Writes a value that cannot be compressed, by default to a new key. Returns the key if the write was acknowledged."""
         key = key or f"{node.name}/{uuid.uuid4().hex}"
         item = Item(hashlib.shake_128(key.encode()).digest(size))
@@ -79,7 +79,7 @@ class Ledger:
         }
         return "; ".join(f"{len(keys)} {kind}, such as {[key[:50] for key in keys[:3]]}" for kind, keys in kinds.items() if keys)
 
-    def is_listed_by(self, node: Node, cluster_id: str | None = None, required: Collection[str] | None = None) -> bool:
+    def is_listed_by(self, node: SiteNode, cluster_id: str | None = None, required: Collection[str] | None = None) -> bool:
         """A node may refuse the read, but a linearizable response must be right. By default, all keys are required."""
         required = self.keys() if required is None else required
         found = node.items(cluster_id)
@@ -87,7 +87,7 @@ class Ledger:
             raise Failed(f"on {node.name}, {difference}")
         return found is not None
 
-    def is_read_from(self, node: Node) -> bool:
+    def is_read_from(self, node: SiteNode) -> bool:
         """Does the same as `is_listed_by` with one read for each key, which takes another path through the store."""
         with contextlib.closing(node.endpoint(node.http_port).connect()) as connection:
             for position, key in enumerate(self.keys()):

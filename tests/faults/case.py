@@ -10,7 +10,7 @@ import traceback
 from pathlib import Path
 
 from checks import Failed
-from nodes import Site
+from sites import Site
 
 from scenarios import SCENARIOS
 from supervisor import Supervisor

@@ -9,7 +9,7 @@ from typing import Any
 
 import programs
 from ledger import Ledger
-from nodes import Node
+from sites import SiteNode
 
 import advice
 import file_damage
@@ -56,15 +56,15 @@ class Cell:
         (self.template / "keys").write_bytes(pickle.dumps(self.ledger.acknowledged))
         return "made"
 
-    def start_from_template(self, kind: str) -> dict[Node, bytes]:
+    def start_from_template(self, kind: str) -> dict[SiteNode, bytes]:
         """Returns an outdated content for the file of this kind on each node."""
         programs.output("cp", "-a", *self.template.glob("node*"), self.nodes[0].data.parent)
         self.ledger.acknowledged = pickle.loads((self.template / "keys").read_bytes())
 
-        def contents() -> dict[Node, bytes]:
+        def contents() -> dict[SiteNode, bytes]:
             return {node: file_damage.older_content(kind, node.files) for node in self.nodes}
 
-        def has_snapshot(node: Node) -> bool:
+        def has_snapshot(node: SiteNode) -> bool:
             return self.ledger.write(self.nodes[0], size=LARGE_BYTES) and any(node.files.glob("snapshots/[0-9]*"))
 
         if kind == "snapshot":
@@ -90,7 +90,7 @@ class Cell:
         on_all_nodes = self.ledger.keys()
         self.supervisor.excuses_exit = lambda node, code: node in victims and code == advice.DAMAGED
 
-        def harm(node: Node) -> bool:
+        def harm(node: SiteNode) -> bool:
             path = file_damage.FILES[kind](node.files)
             file_damage.WAYS[way](path, older[node])
             self.supervisor.note(f"{way}: {path}")
@@ -126,7 +126,7 @@ class Cell:
         scrubs = [file_damage.Scrubs(node) for node in self.nodes]
         log_sizes = {node: node.log.stat().st_size for node in self.nodes}
 
-        def saying(text: bytes) -> set[Node]:
+        def saying(text: bytes) -> set[SiteNode]:
             return {node for node in self.nodes if text in node.log.read_bytes()[log_sizes[node]:]}
 
         def outcome() -> str | None:
@@ -144,7 +144,7 @@ class Cell:
         self.supervisor.note(result)
         return result == "healed"
 
-    def follow_remedy(self, victims: list[Node]) -> None:
+    def follow_remedy(self, victims: list[SiteNode]) -> None:
         self.kill(self.nodes)
         findings = {node: advice.check(node, node.data) for node in self.nodes}
         assert all(findings[node].advises_recovery for node in victims), findings
@@ -158,11 +158,11 @@ class Cell:
                 self.supervisor.start(node)
         assert self.settle(), "the remedy has not helped"
 
-    def start(self, nodes: list[Node]) -> None:
+    def start(self, nodes: list[SiteNode]) -> None:
         for node in nodes:
             self.supervisor.start(node)
 
-    def kill(self, nodes: list[Node]) -> None:
+    def kill(self, nodes: list[SiteNode]) -> None:
         # No node gets to notice the end of another.
         for node in nodes:
             node.server.process.send_signal(signal.SIGSTOP)
@@ -173,7 +173,7 @@ class Cell:
         for _ in range(count):
             self.supervisor.wait("a write succeeds", lambda: self.ledger.write(self.nodes[0], size=size))
 
-    def leader(self) -> Node | None:
+    def leader(self) -> SiteNode | None:
         """Returns the leader if all nodes vote and agree on it."""
         views = [self.supervisor.view(node) for node in self.nodes]
         if not all(view and len(view.voters) == len(self.nodes) for view in views):

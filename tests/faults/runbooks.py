@@ -13,7 +13,7 @@ from pathlib import Path
 import programs
 from command_lines import EXISTING
 from ledger import Ledger
-from nodes import COMMAND_SECONDS_MAX, EtcdNode, peer_url
+from sites import COMMAND_SECONDS_MAX, EtcdNode, peer_url
 
 import advice
 from supervisor import Supervisor

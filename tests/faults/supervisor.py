@@ -10,7 +10,7 @@ import clusters
 from checks import Failed
 from name_server import NameServer
 from networks import Network
-from nodes import Node, Site
+from sites import Site, SiteNode
 
 POLL_SECONDS = 0.1
 RESTART_SECONDS = 0.5
@@ -32,10 +32,10 @@ class View:
 class Supervisor:
     def __init__(self, site: Site) -> None:
         self.site = site
-        self.nodes: list[Node] = []
+        self.nodes: list[SiteNode] = []
         self.name_server: NameServer | None = None
         # A case fails at the exit of a node, unless this function of the node and its exit code returns True.
-        self.excuses_exit: Callable[[Node, int], bool] = lambda *_: False
+        self.excuses_exit: Callable[[SiteNode, int], bool] = lambda *_: False
         # This only bounds the test.
         self.wait_seconds_max = 60
         self.restarts: collections.Counter[str] = collections.Counter()
@@ -48,7 +48,7 @@ class Supervisor:
         self.site.network = Network()
         self.name_server = NameServer(self.site.network, self.site.folder)
 
-    def add_nodes(self, names: Sequence[str]) -> list[Node]:
+    def add_nodes(self, names: Sequence[str]) -> list[SiteNode]:
         added = [self.site.node(name, number) for number, name in enumerate(names, len(self.nodes))]
         self.nodes += added
         return added
@@ -59,22 +59,22 @@ class Supervisor:
         with self.steps.open("a") as steps:
             print(f"{time.strftime('%H:%M:%S', time.gmtime(now))}.{int(now % 1 * 1000):03} {step}", file=steps)
 
-    def start(self, node: Node, flags: list[str] | None = None) -> None:
+    def start(self, node: SiteNode, flags: list[str] | None = None) -> None:
         self.note(f"start {node.name} {' '.join(node.usual_flags if flags is None else flags)}")
         self.exited_at.pop(node.name, None)
         node.start(flags)
 
-    def stop(self, node: Node, is_clean: bool = False) -> bool:
+    def stop(self, node: SiteNode, is_clean: bool = False) -> bool:
         """Returns whether the node has flushed its data."""
         self.has_exited(node)
         if node.server:
             self.note(f"{'stop' if is_clean else 'kill'} {node.name}")
         return node.stop(is_clean)
 
-    def announce(self, node: Node, through: Node, is_learner: bool = False) -> None:
+    def announce(self, node: SiteNode, through: SiteNode, is_learner: bool = False) -> None:
         self.wait(f"{node.name} may join", lambda: node.announce(through, is_learner))
 
-    def has_exited(self, node: Node) -> bool:
+    def has_exited(self, node: SiteNode) -> bool:
         """Judges an exit when it first sees it."""
         code = node.exit_code()
         if code is not None and node.name not in self.exited_at:
@@ -111,11 +111,11 @@ class Supervisor:
                 return result
         raise Failed(f"{what}: not within {self.wait_seconds_max} s")
 
-    def wait_for_each(self, nodes: Sequence[Node], what: str, condition: Callable[[Node], Any]) -> None:
+    def wait_for_each(self, nodes: Sequence[SiteNode], what: str, condition: Callable[[SiteNode], Any]) -> None:
         for node in nodes:
             self.wait(f"{node.name} {what}", lambda node=node: condition(node))
 
-    def view(self, node: Node) -> View | None:
+    def view(self, node: SiteNode) -> View | None:
         """The view has the test's names of the nodes, which differ from the cluster's in etcd mode."""
         cluster = node.get("/status").get("cluster")
         if not cluster or not cluster.get("id"):

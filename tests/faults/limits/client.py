@@ -16,7 +16,7 @@ from typing import Any
 from checks import Failed
 from endpoint import NO_ANSWER
 from ledger import Ledger
-from nodes import Item, Node, parse_items
+from sites import Item, SiteNode, parse_items
 
 from limits.cluster import Cluster
 from limits.plan import KEY_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_OPERATIONS_MAX, VALUE_BYTES_MAX, Shape
@@ -31,7 +31,7 @@ def name(prefix: str, number: int, length: int) -> str:
     return f"{prefix}/{number:08}".ljust(length, "x")
 
 
-def expect_documented(node: Node, what: str, status: int, answer: bytes) -> dict[str, Any]:
+def expect_documented(node: SiteNode, what: str, status: int, answer: bytes) -> dict[str, Any]:
     """Returns the problem, which is empty for a broken connection."""
     problem = json.loads(answer) if answer.startswith(b"{") else {}
     if status != NO_ANSWER and NOT_NOW.get(problem.get("code")) != status:
@@ -140,14 +140,14 @@ class Client:
                 return
         raise Failed(f"the nodes take more than their disks of {disk_mib} MiB can hold")
 
-    def difference(self, node: Node) -> str:
+    def difference(self, node: SiteNode) -> str:
         status, answer = node.request("GET", "/v1/kv", headers={"Accept": "application/x-ndjson"})
         if status != 200:
             expect_documented(node, "a listing", status, answer)
             return f"the listing fails: {status} {answer[:500]!r}"
         return self.ledger.difference(parse_items(map(json.loads, answer.splitlines())), self.ledger.keys())
 
-    def expect_keys(self, node: Node) -> None:
+    def expect_keys(self, node: SiteNode) -> None:
         """Waits, because the keys of a large lease are deleted in several revisions."""
         for _ in self.cluster.supervisor.attempts():
             if not (difference := self.difference(node)):

@@ -3,7 +3,7 @@
 import dataclasses
 
 from disks import Disk
-from nodes import NativeNode, Node
+from sites import NativeNode, SiteNode
 
 from supervisor import Supervisor
 
@@ -28,8 +28,8 @@ class Cluster:
         self.source = NativeNode(dataclasses.replace(site, disk_mib=SHARED_DISK_MIB), "source", len(self.voters))
         supervisor.nodes.append(self.source)
 
-    def wait_ready(self, nodes: list[Node]) -> None:
-        self.supervisor.wait_for_each(nodes, "is ready", Node.is_ready)
+    def wait_ready(self, nodes: list[SiteNode]) -> None:
+        self.supervisor.wait_for_each(nodes, "is ready", SiteNode.is_ready)
 
     def form(self) -> None:
         first, *others = self.voters
@@ -42,11 +42,11 @@ class Cluster:
         # A node that joins is ready once it votes.
         self.wait_ready(others)
 
-    def select(self, victims: str) -> list[Node]:
+    def select(self, victims: str) -> list[SiteNode]:
         if victims == "all":
             return self.voters
 
-        def leads(node: Node) -> bool:
+        def leads(node: SiteNode) -> bool:
             view = self.supervisor.view(node)
             return view and view.leader == node.name
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 
 from ledger import SMALL_BYTES, Ledger
-from nodes import Item, Node
+from sites import Item, SiteNode
 
 PAUSE_SECONDS = 0.4
 
@@ -18,13 +18,13 @@ class Clients:
         # Each client holds its lock during a write.
         self.turns: list[threading.Lock] = []
 
-    def write(self, node: Node, cluster_id: str, size: int = SMALL_BYTES) -> bool:
+    def write(self, node: SiteNode, cluster_id: str, size: int = SMALL_BYTES) -> bool:
         key = self.ledger.write(node, cluster_id, size)
         if key:
             self.in_real_cluster.add(key)
         return bool(key)
 
-    def start(self, node: Node) -> None:
+    def start(self, node: SiteNode) -> None:
         """Like curl, this client does not ask which cluster responds. It ends with the case."""
         turn = threading.Lock()
         self.turns.append(turn)
@@ -54,10 +54,10 @@ class Clients:
         candidates = (self.ledger.keys() - self.in_real_cluster) & saved.keys()
         self.ledger.excuse(key for key in candidates if self.ledger.allows(key, saved[key]))
 
-    def find_known_keys(self, node: Node, cluster_id: str) -> bool:
+    def find_known_keys(self, node: SiteNode, cluster_id: str) -> bool:
         return self.ledger.is_listed_by(node, cluster_id, self.in_real_cluster)
 
-    def find_all_keys(self, node: Node, cluster_id: str) -> bool:
+    def find_all_keys(self, node: SiteNode, cluster_id: str) -> bool:
         required = self.ledger.keys()
         is_listed = self.ledger.is_listed_by(node, cluster_id, required)
         if is_listed:

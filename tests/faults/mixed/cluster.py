@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from checks import Failed
-from nodes import Node
+from sites import SiteNode
 
 import advice
 from file_damage import Scrubs
@@ -61,7 +61,7 @@ class Cluster:
         self.id: str | None = None
         self.clients = Clients()
         self.harm = Harm()
-        self.copies: list[Node] = []
+        self.copies: list[SiteNode] = []
         self.refused_copies: set[str] = set()
         self.views: dict[str, View] = {}
         self.missing_before: set[str] = set()
@@ -69,10 +69,10 @@ class Cluster:
         self.looked_at = time.monotonic()
         supervisor.excuses_exit = self.excuses_exit
 
-    def members(self) -> list[Node]:
+    def members(self) -> list[SiteNode]:
         return [node for name, node in self.nodes.items() if name not in self.harm.removed]
 
-    def leader(self) -> Node | None:
+    def leader(self) -> SiteNode | None:
         """Returns the leader of the real cluster at the last look, unless it was stopped since."""
         return self.nodes[self.leader_name] if self.leader_name in self.views else None
 
@@ -85,19 +85,19 @@ class Cluster:
         voters = self.voters - self.harm.removed - self.joining
         return 2 * len(voters - names) > len(voters)
 
-    def follow(self, node: Node) -> None:
+    def follow(self, node: SiteNode) -> None:
         """The cluster of this node is the real one from now on."""
         self.id = self.wait(f"{node.name} has a cluster", lambda: self.supervisor.view(node)).cluster_id
         self.note(f"the real cluster is {self.id}")
 
-    def stop(self, node: Node, is_clean: bool = False) -> bool:
+    def stop(self, node: SiteNode, is_clean: bool = False) -> bool:
         """Returns whether the node has flushed its data."""
         has_flushed = self.supervisor.stop(node, is_clean)
         self.harm.absent.add(node.name)
         self.views.pop(node.name, None)
         return has_flushed
 
-    def add_empty(self, node: Node, through: Node) -> None:
+    def add_empty(self, node: SiteNode, through: SiteNode) -> None:
         self.stop(node)
         self.note(f"empty the directory of {node.name}")
         node.wipe()
@@ -122,7 +122,7 @@ class Cluster:
         if seconds:
             self.wait("the pause ends", lambda: time.monotonic() >= end)
 
-    def excuses_exit(self, node: Node, code: int) -> bool:
+    def excuses_exit(self, node: SiteNode, code: int) -> bool:
         name = node.name
         harm = self.harm
         if node in self.copies:

@@ -2,7 +2,7 @@
 
 import shutil
 
-from nodes import Node
+from sites import SiteNode
 
 import file_damage
 from file_damage import VITAL_FILES, Scrubs
@@ -43,7 +43,7 @@ class Faults:
         self.switched_off.clear()
         self.harm.unavailable.clear()
 
-    def wipe(self, fault: Fault, victims: list[Node]) -> None:
+    def wipe(self, fault: Fault, victims: list[SiteNode]) -> None:
         for node in victims:
             self.cluster.stop(node, fault.is_clean)
             node.wipe()
@@ -52,7 +52,7 @@ class Faults:
             self.harm.keys_on_disk.pop(node.name, None)
             self.harm.unverified.pop(node.name, None)
 
-    def new_machine(self, fault: Fault, victims: list[Node]) -> None:
+    def new_machine(self, fault: Fault, victims: list[SiteNode]) -> None:
         # The machine vanishes first, so that its peers do not learn that their connections are closed.
         for node in victims:
             self.network.unplug(node.host)
@@ -60,7 +60,7 @@ class Faults:
         for node in victims:
             node.move_to_new_machine()
 
-    def move_disk(self, fault: Fault, victims: list[Node]) -> None:
+    def move_disk(self, fault: Fault, victims: list[SiteNode]) -> None:
         for node in victims:
             self.cluster.stop(node, fault.is_clean)
             node.move_to_new_machine()
@@ -69,7 +69,7 @@ class Faults:
                 shutil.copytree(old, node.data, symlinks=True)
                 shutil.rmtree(old)
 
-    def damage(self, fault: Fault, victims: list[Node]) -> None:
+    def damage(self, fault: Fault, victims: list[SiteNode]) -> None:
         for node, kind in zip(victims, fault.files, strict=True):
             if not fault.while_running:
                 self.stop_and_note_keys(node, fault.is_clean)
@@ -89,50 +89,50 @@ class Faults:
             if kind not in FILES_BESIDE_THE_STATE:
                 self.harm.keys_on_disk.pop(node.name, None)
 
-    def stop_and_note_keys(self, node: Node, is_clean: bool) -> None:
+    def stop_and_note_keys(self, node: SiteNode, is_clean: bool) -> None:
         """Only after a clean stop does the state on the disk have all that the node has served."""
         served = node.items(self.cluster.id, is_stale=True) if node.server and node.name not in self.harm.damaged else None
         if self.cluster.stop(node, is_clean) and served and node.name not in self.harm.removed:
             self.harm.keys_on_disk[node.name] = set(served)
 
-    def hang(self, _: Fault, victims: list[Node]) -> None:
+    def hang(self, _: Fault, victims: list[SiteNode]) -> None:
         for node in victims:
             node.disk.hang()
             self.harm.hung.add(node.name)
             self.harm.unavailable.add(node.name)
 
-    def fill_disk(self, _: Fault, victims: list[Node]) -> None:
+    def fill_disk(self, _: Fault, victims: list[SiteNode]) -> None:
         for node in victims:
             node.disk.fill()
             # A node without space is paused, as "Disk space" in docs/reference/limits.md says.
             self.harm.unavailable.add(node.name)
 
-    def slow_names(self, _: Fault, __: list[Node]) -> None:
+    def slow_names(self, _: Fault, __: list[SiteNode]) -> None:
         self.supervisor.name_server.delay_seconds = SLOW_LOOKUP_SECONDS
 
-    def switch_off(self, fault: Fault, victims: list[Node]) -> None:
+    def switch_off(self, fault: Fault, victims: list[SiteNode]) -> None:
         for node in victims:
             self.cluster.stop(node, fault.is_clean)
         self.switched_off.update(fault.victims)
         self.harm.unavailable.update(fault.victims)
 
-    def isolate(self, fault: Fault, victims: list[Node]) -> None:
+    def isolate(self, fault: Fault, victims: list[SiteNode]) -> None:
         others = [node for node in self.cluster.nodes.values() if node not in victims]
         self.network.cut([node.host for node in victims], [node.host for node in others])
         self.harm.unavailable.update(fault.victims)
 
-    def cut_link(self, fault: Fault, victims: list[Node]) -> None:
+    def cut_link(self, fault: Fault, victims: list[SiteNode]) -> None:
         self.network.cut([victims[0].host], [victims[1].host])
         self.harm.unavailable.update(fault.victims)
 
-    def cut_all(self, _: Fault, __: list[Node]) -> None:
+    def cut_all(self, _: Fault, __: list[SiteNode]) -> None:
         """Nobody has a quorum meanwhile, so this makes no node absent."""
         hosts = [node.host for node in self.cluster.nodes.values()]
         self.network.cut(hosts, hosts)
         self.harm.unavailable.update(self.cluster.nodes)
         self.has_cut_all = True
 
-    def remove(self, fault: Fault, victims: list[Node]) -> None:
+    def remove(self, fault: Fault, victims: list[SiteNode]) -> None:
         """After `is_clean`, the node runs while it is removed. Otherwise it is down, and does not learn of it."""
         cluster = self.cluster
         (node,) = victims
@@ -152,7 +152,7 @@ class Faults:
         self.harm.leaving.remove(node.name)
         self.harm.removed.add(node.name)
 
-    def copy(self, fault: Fault, victims: list[Node]) -> None:
+    def copy(self, fault: Fault, victims: list[SiteNode]) -> None:
         """The copy is first started while its original runs. Otherwise it would be an old directory, which the guarantees exclude."""
         cluster = self.cluster
         (original,) = victims

@@ -7,7 +7,7 @@ from pathlib import Path
 import checks
 import programs
 from checks import Failed
-from nodes import NativeNode, Node
+from sites import NativeNode, SiteNode
 
 import advice
 from mixed.cluster import Cluster
@@ -84,13 +84,13 @@ class Remedies:
                 del self.harm.unverified[name]
         return not self.harm.unverified.keys() - self.harm.removed
 
-    def add_removed_node(self, node: Node) -> None:
+    def add_removed_node(self, node: SiteNode) -> None:
         cluster = self.cluster
         cluster.wait(f"{node.name} exits and says that it was removed", lambda: node.name in self.harm.dismissed)
         cluster.joining.add(node.name)
         cluster.add_empty(node, cluster.wait("there is a leader", cluster.leader))
 
-    def return_unlisted_nodes(self, leader: Node) -> None:
+    def return_unlisted_nodes(self, leader: SiteNode) -> None:
         """A second cluster keeps running if the first has removed one of its members: see "One cluster" in the guarantees."""
         cluster = self.cluster
         nodes = [cluster.nodes[name] for name, view in cluster.views.items() if view.cluster_id != cluster.id]
@@ -108,7 +108,7 @@ class Remedies:
             for node in nodes:
                 cluster.add_empty(node, leader)
 
-    def return_withdrawn_nodes(self, leader: Node) -> None:
+    def return_withdrawn_nodes(self, leader: SiteNode) -> None:
         """Follows "A node has bootstrapped a second cluster" in docs/operate/troubleshooting.md, once all its nodes advise it."""
         cluster = self.cluster
         younger = {name: view.cluster_id for name, view in cluster.views.items() if view.cluster_id != cluster.id}
@@ -123,7 +123,7 @@ class Remedies:
             self.followed.add("saved a younger cluster")
             cluster.add_empty(node, leader)
 
-    def return_uncalled_nodes(self, leader: Node) -> None:
+    def return_uncalled_nodes(self, leader: SiteNode) -> None:
         """Nobody calls a node that was removed. If it has neither data nor peers, it asks for the address of its cluster."""
         cluster = self.cluster
         for name in sorted(self.harm.removed_as_dead - self.harm.dismissed - cluster.views.keys()):
@@ -131,7 +131,7 @@ class Remedies:
                 self.followed.add("replaced a node")
                 cluster.add_empty(cluster.nodes[name], leader)
 
-    def save_keys(self, node: Node) -> None:
+    def save_keys(self, node: SiteNode) -> None:
         """Also restores the backup, to see which writes it has."""
         backup = self.site.folder / "saved.backup"
         self.cluster.note(f"vaultdb backup save --from {node.address}")
@@ -191,7 +191,7 @@ class Remedies:
                 served.update(keys)
         return served
 
-    def choose_survivor(self) -> Node:
+    def choose_survivor(self) -> SiteNode:
         candidates = []
         for node in self.cluster.members():
             for directory in places_of_data(node):
@@ -213,6 +213,6 @@ class Remedies:
         return survivor
 
 
-def places_of_data(node: Node) -> list[Path]:
+def places_of_data(node: SiteNode) -> list[Path]:
     """A node that was in the middle of a rebuild has its original data in a folder of its directory."""
     return [path for path in (node.data, node.files / "quarantined-first", node.files / "quarantined") if path.exists()]

@@ -3,7 +3,7 @@
 import os
 import shutil
 
-from nodes import Node
+from sites import SiteNode
 
 from mixed.cluster import Cluster, Harm
 from mixed.faults import Faults
@@ -128,7 +128,7 @@ def start_stopped_nodes(cluster: Cluster, planned: Round, staying_off: set[str])
         cluster.pause(pause_seconds)
 
 
-def can_be_called(cluster: Cluster, node: Node) -> bool:
+def can_be_called(cluster: Cluster, node: SiteNode) -> bool:
     """Returns whether the cluster lists this node, and has a leader and a majority that no fault will take away."""
     cluster.look()
     stopped = {name for name, other in cluster.nodes.items() if not other.server}
@@ -145,7 +145,7 @@ def expect_service(cluster: Cluster) -> None:
     if not cluster.has_majority_without(away) or not cluster.voters - away - harm.damaged:
         return
 
-    def serves(node: Node) -> bool:
+    def serves(node: SiteNode) -> bool:
         # A removal changes who is a majority.
         if cluster.joining:
             return True

@@ -52,7 +52,7 @@ class Site:
     settings: dict[str, str] = field(default_factory=dict)
     request_seconds_max: float = 3
 
-    def node(self, name: str, number: int) -> "Node":
+    def node(self, name: str, number: int) -> "SiteNode":
         return EtcdNode(self, name, number) if self.mode == "etcd" else NativeNode(self, name, number)
 
 
@@ -73,7 +73,7 @@ def b64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-class Node(abc.ABC):
+class SiteNode(abc.ABC):
     # A removed member exits with this code.
     removed_exit_code: int
 
@@ -112,15 +112,15 @@ class Node(abc.ABC):
         """Returns all arguments of the program."""
 
     @abc.abstractmethod
-    def bootstrap_flags(self, voters: Sequence["Node"]) -> list[str]:
+    def bootstrap_flags(self, voters: Sequence["SiteNode"]) -> list[str]:
         """Returns the flags with which these nodes form a cluster together."""
 
     @abc.abstractmethod
-    def join_flags(self, through: "Node", is_learner: bool = False) -> list[str]:
+    def join_flags(self, through: "SiteNode", is_learner: bool = False) -> list[str]:
         """Returns the flags with which the node joins the cluster of another one."""
 
     @abc.abstractmethod
-    def announce(self, through: "Node", is_learner: bool = False) -> bool:
+    def announce(self, through: "SiteNode", is_learner: bool = False) -> bool:
         """Makes one attempt at what an operator must do before the node can join. Returns whether that is done."""
 
     @abc.abstractmethod
@@ -250,7 +250,7 @@ class Node(abc.ABC):
         return float(found[1]) if found else 0.0
 
 
-class NativeNode(Node):
+class NativeNode(SiteNode):
     removed_exit_code = 1
 
     def identity(self) -> list[str]:
@@ -265,13 +265,13 @@ class NativeNode(Node):
     def arguments(self, flags: Sequence[str]) -> list[str]:
         return [*self.identity(), "--etcd-addr", f"{self.ip}:{self.etcd_port}", *flags, str(self.data)]
 
-    def bootstrap_flags(self, voters: Sequence[Node]) -> list[str]:
+    def bootstrap_flags(self, voters: Sequence[SiteNode]) -> list[str]:
         return command_lines.bootstrap([voter.address for voter in voters])
 
-    def join_flags(self, through: Node, is_learner: bool = False) -> list[str]:
+    def join_flags(self, through: SiteNode, is_learner: bool = False) -> list[str]:
         return ["-join", through.address, *(["--learner"] if is_learner else [])]
 
-    def announce(self, through: Node, is_learner: bool = False) -> bool:
+    def announce(self, through: SiteNode, is_learner: bool = False) -> bool:
         """A native node asks for its place by itself."""
         return True
 
@@ -279,11 +279,11 @@ class NativeNode(Node):
         programs.succeeded(self.run("restore", backup, *self.identity(), self.data))
 
 
-def peer_url(node: Node) -> str:
+def peer_url(node: SiteNode) -> str:
     return f"http://{node.host}:{node.raft_port}"
 
 
-class EtcdNode(Node):
+class EtcdNode(SiteNode):
     """Its `binary` may also be etcd itself. Requests use the etcd API, unless they name a cluster."""
 
     removed_exit_code = 0
@@ -303,19 +303,19 @@ class EtcdNode(Node):
         command = [] if Path(self.binary).name == "etcd" else ["etcd"]
         return [*command, *own, *flags]
 
-    def bootstrap_flags(self, voters: Sequence[Node]) -> list[str]:
+    def bootstrap_flags(self, voters: Sequence[SiteNode]) -> list[str]:
         return [command_lines.initial_cluster({voter.name: peer_url(voter) for voter in voters})]
 
-    def join_flags(self, through: Node, is_learner: bool = False) -> list[str]:
+    def join_flags(self, through: SiteNode, is_learner: bool = False) -> list[str]:
         """The role is in the announcement."""
         return [*self.bootstrap_flags([through, self]), command_lines.EXISTING]
 
-    def listed_by(self, other: Node) -> Any:
+    def listed_by(self, other: SiteNode) -> Any:
         """Returns the entry of this node in the member list of another, or None."""
         members = other.call("cluster/member/list", linearizable=True).get("members", [])
         return next((member for member in members if peer_url(self) in member["peerURLs"]), None)
 
-    def announce(self, through: Node, is_learner: bool = False) -> bool:
+    def announce(self, through: SiteNode, is_learner: bool = False) -> bool:
         return bool(self.listed_by(through) or through.call("cluster/member/add", peerURLs=[peer_url(self)], isLearner=is_learner))
 
     def restore(self, backup: Path) -> None:
