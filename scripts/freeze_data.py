@@ -26,10 +26,10 @@ from urllib.parse import quote
 sys.path.append(str(Path(__file__).resolve().parent / "lib"))
 
 import checks
-import clusters
 import command_lines
 import programs
 from endpoint import Endpoint
+from nodes import Node, log_tail
 
 ROOT = Path(__file__).resolve().parent.parent
 # The data keeps these addresses, and the tests reserve them. No other program is likely to use this part of loopback.
@@ -73,7 +73,7 @@ class Cluster:
 
     def __init__(self, binary: Path, directory: Path, first: int) -> None:
         self.binary, self.directory, self.first = binary, directory, first
-        self.processes: dict[int, programs.Server] = {}
+        self.nodes: dict[int, Node] = {}
         self.env = dict(SETTINGS)
         self.authorization: dict[str, str] = {}
         # The secrets of tokens and the sessions of users, by the folder that they may read.
@@ -90,8 +90,8 @@ class Cluster:
         args += ["-join", f"{HOST}:{HTTP_PORT + self.first}"] if node != self.first else []
         args += ["--etcd-addr", f"{HOST}:{ETCD_PORT + node}", "--zone", f"zone{node}", "--cluster-secret-file", "secret"]
         # The directory is relative, so that no file has a path of this machine.
-        self.processes[node] = programs.Server([self.binary, *args, f"node{node}"], self.directory / f"node{node}.log", SETTINGS)
-        self.processes[node].wait_until(f"node{node} is ready", WAIT_SECONDS_MAX, lambda: holds(lambda: self.http(node).is_ready()))
+        self.nodes[node] = Node([self.binary, *args, f"node{node}"], self.directory / f"node{node}.log", SETTINGS).start()
+        self.nodes[node].wait_until(f"node{node} is ready", WAIT_SECONDS_MAX, lambda: holds(lambda: self.http(node).is_ready()))
         if node == self.first:
             self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", f"node{node}"), "VAULTDB_TLS_CA": f"node{node}/ca.pem"}
             self.authorization = {"Authorization": f"Bearer {self.env['VAULTDB_TOKEN']}"}
@@ -104,11 +104,11 @@ class Cluster:
             flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
             flags += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", f"--max-txn-ops={LONG_TXN_OPS}"]
             flags += [f"--wal-dir=wal{node}"] if has_wal_dir else []
-            self.processes[node] = programs.Server([*program, *flags], self.directory / f"node{node}.log", SETTINGS)
+            self.nodes[node] = Node([*program, *flags], self.directory / f"node{node}.log", SETTINGS).start()
         self.wait_for("all members serve", lambda: all(self.endpoint(ETCD_PORT + node).is_ready() for node in range(voters)))
 
     def stop(self, node: int, how: signal.Signals) -> None:
-        self.processes.pop(node).kill(how)
+        self.nodes.pop(node).kill(how)
 
     def endpoint(self, port: int) -> Endpoint:
         authority = self.directory / f"node{self.first}/ca.pem"
@@ -131,7 +131,7 @@ class Cluster:
         return self.endpoint(ETCD_PORT + self.first).call("POST", f"/v3/{method}", fields)
 
     def raft(self, field: str) -> list[int]:
-        return [self.http(node).call("GET", "/status")["raft"][field] for node in self.processes]
+        return [self.http(node).call("GET", "/status")["raft"][field] for node in self.nodes]
 
     def wait_for(self, what: str, condition: Callable[[], object]) -> None:
         checks.wait_until(what, WAIT_SECONDS_MAX, lambda: holds(condition))
@@ -149,10 +149,10 @@ def running(binary: Path, voters: int, first: int = 0) -> Iterator[Cluster]:
                 cluster.start(node)
             yield cluster
         except Exception:
-            print(*map(clusters.log_tail, cluster.directory.glob("*.log")), sep="\n", file=sys.stderr)
+            print(*map(log_tail, cluster.directory.glob("*.log")), sep="\n", file=sys.stderr)
             raise
         finally:
-            for node in list(cluster.processes):
+            for node in list(cluster.nodes):
                 cluster.stop(node, signal.SIGKILL)
 
 
@@ -231,7 +231,7 @@ def fill(cluster: Cluster) -> None:
         """A write whose condition fails is in the log, but not in the history."""
         cluster.send("PUT", "/v1/kv/overwritten", b"x" * size, {"If-None-Match": "*"}, status=412)
 
-    learner = len(cluster.processes)
+    learner = len(cluster.nodes)
     cluster.start(learner, "--learner")
     add_quota(cluster, "snapshot")
     write_round(cluster, "snapshot")

@@ -20,6 +20,7 @@ import certified
 import command_lines
 import programs
 from freeze_data import ROOT, WAIT_SECONDS_MAX, build, pack, write_json
+from nodes import Node
 
 VERSION = "0.5.0"
 # These are the ports of tests/etcd/launcher.py.
@@ -33,7 +34,7 @@ class Members:
     def __init__(self, home: Path, etcd: Path, network: str, count: int, scheme: str) -> None:
         self.home, self.etcd, self.network, self.scheme = home, etcd, network, scheme
         self.names = [f"m{number}" for number in range(count)]
-        self.running: list[programs.Server] = []
+        self.running: list[Node] = []
 
     def host(self, number: int) -> str:
         return f"{self.network}.{number + 1}"
@@ -45,16 +46,11 @@ class Members:
         name = self.names[number]
         own = command_lines.etcd(name, name, self.url(number, CLIENT_PORT), self.url(number, PEER_PORT))
         cluster = command_lines.initial_cluster({each: self.url(peer, PEER_PORT) for peer, each in enumerate(self.names)})
-        log = self.home / f"{name}.log"
-        log.write_text("")
-        self.running.append(programs.Server([*program, *own, cluster, *flags], log, SETTINGS))
+        self.running.append(Node([*program, *own, cluster, *flags], self.home / f"{name}.log", SETTINGS).start())
 
     def wait_ready(self) -> None:
         for member in self.running:
-            def is_ready(log: Path = member.log) -> bool:
-                return "ready to serve client requests" in log.read_text()
-
-            member.wait_until(f"{member.log.stem} is ready", WAIT_SECONDS_MAX, is_ready)
+            member.wait_for_output("ready to serve client requests", WAIT_SECONDS_MAX)
 
     def ctl(self, line: str) -> None:
         tls = ["--cacert=ca.pem", "--cert=client.pem", "--key=client.key"] if self.scheme == "https" else []

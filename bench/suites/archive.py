@@ -128,7 +128,7 @@ def restore_times(args: argparse.Namespace, keys: int) -> list[str]:
                 reports.setdefault(cluster.name, []).append({"seconds": time.monotonic() - began, "peak_mib": peak_mib})
                 script.say(f"  {cluster.name}, {keys:,} keys: {reports[cluster.name][-1]['seconds']:.2f} s")
                 # It must not disturb the other's run.
-                cluster.processes[0].kill()
+                cluster.kill(0)
     pair = [reports[cluster.name] for cluster in both]
     return [
         f"{keys:,}", *(f"{median(each, 'seconds'):.2f}" for each in pair), ratio(pair[1], pair[0], "seconds"),

@@ -8,6 +8,7 @@ import contextlib
 import functools
 import os
 import shutil
+import signal
 import time
 from collections.abc import Callable
 from typing import NamedTuple
@@ -71,8 +72,7 @@ class Stores:
 
     def restart(self, name: str, binary: str, settings: dict[str, str]) -> None:
         node = self.nodes[name]
-        node.processes[0].terminate()
-        node.processes[0].wait(clusters.START_SECONDS_MAX)
+        node.nodes[0].kill(signal.SIGTERM, clusters.START_SECONDS_MAX)
         node.binary = binary
         node.environment |= settings
         node.restart(0)

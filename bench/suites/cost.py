@@ -64,7 +64,8 @@ def read_profile(path: Path) -> tuple[str, int]:
 def run_processes(binary: str, data: Path) -> Costs:
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:PROCESSORS])
     with clusters.VaultDb(binary, NODES, str(data / "nodes")) as cluster:
-        endpoint, pids = cluster.endpoint(cluster.wait_leader()), [process.pid for process in cluster.processes]
+        endpoint = cluster.endpoint(cluster.wait_leader())
+        pids = [node.pid for node in cluster.nodes]
 
         def write() -> int:
             return int(loads.vaultdb(binary, endpoint, 1, (LOAD_SECONDS, 0), flags=["--keys", "1000"])["successes"])

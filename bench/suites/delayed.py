@@ -4,12 +4,14 @@ import argparse
 import contextlib
 import os
 import sys
+from pathlib import Path
 from typing import NamedTuple
 
 import checks
 import clusters
 import systems
 import usage
+from nodes import Node
 
 SITES = "sites"
 SITES_ROUND_TRIP_MS = 1
@@ -42,7 +44,7 @@ class Layout(NamedTuple):
 
 
 class Delayed(clusters.Cluster):
-    """The forwarder is the last of `processes`."""
+    """The forwarder is the last of `nodes`, so it is stopped and measured with them."""
 
     def __init__(self, args: argparse.Namespace, name: str, layout: Layout) -> None:
         shift = systems.PORT_SHIFT if name == systems.OTHER else 0
@@ -59,16 +61,17 @@ class Delayed(clusters.Cluster):
 
     def spawn_all(self) -> None:
         super().spawn_all()
-        nodes = range(self.nodes)
+        nodes = range(self.size)
         command = [
             self.forwarder, "--listen", str(self.peer_port), "--target", str(self.peer_port + LISTEN_SHIFT),
-            "--processes", ",".join(str(process.pid) for process in self.processes),
+            "--processes", ",".join(str(node.pid) for node in self.nodes),
             "--round-trips-us", ",".join(str(round(1000 * self.layout.between_ms(a, b))) for a in nodes for b in nodes),
         ]
-        self.processes.append(clusters.spawn(command, self.log(self.nodes), self.environment))
+        forwarder = Node(command, self.log(self.size), env=self.environment, cwd=Path.cwd()).start()
+        self.nodes.append(forwarder)
         # A network does not wait for a processor.
         with contextlib.suppress(PermissionError):
-            os.sched_setscheduler(self.processes[-1].pid, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+            os.sched_setscheduler(forwarder.pid, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
 
     def place_leader(self) -> int:
         """With two sites, the first one leads."""

@@ -21,7 +21,6 @@ import loads
 import machine
 import script
 import usage
-from containers import LimitedVaultDb
 from endpoint import Endpoint
 from tables import errors, table, version
 from usage import Report
@@ -45,7 +44,7 @@ SLOW_SYNC_SECONDS = "0.25"
 
 
 class Huge:
-    def __init__(self, args: argparse.Namespace, cluster: LimitedVaultDb) -> None:
+    def __init__(self, args: argparse.Namespace, cluster: clusters.Cluster) -> None:
         self.args = args
         self.cluster = cluster
         self.phases: dict[str, list[Report]] = {}
@@ -170,10 +169,6 @@ class Huge:
             command = [self.args.vaultdb, "backup", "save", "-", "--endpoints", self.cluster.endpoint(self.leader)]
             subprocess.run(command, stdout=subprocess.DEVNULL, timeout=STEP_SECONDS_MAX, check=True)
 
-    def kill(self, node: int) -> None:
-        self.cluster.processes[node].kill()
-        self.cluster.processes[node].wait(clusters.STOP_SECONDS_MAX)
-
     def restart_all(self) -> None:
         self.record("first write after kill -9 of all, with the start of the containers, s", f"{self.restart(True):.2f}")
         self.record("the same without snapshots, s", f"{self.restart(False):.2f}")
@@ -181,7 +176,7 @@ class Huge:
     def restart(self, keeps_snapshots: bool) -> float:
         """A node gives up the files of its snapshot if its disk is half full, or if most of them are outdated."""
         for node in range(NODES):
-            self.kill(node)
+            self.cluster.kill(node)
             if not keeps_snapshots:
                 shutil.rmtree(os.path.join(self.cluster.directory, f"node{node}", "snapshots"))
         begin = time.monotonic()
@@ -198,7 +193,7 @@ class Huge:
     def replace_disk(self) -> None:
         with self.step("rebuilding a lost disk"), self.under_load("single puts during the rebuild"):
             follower = 2 if self.leader == 1 else 1
-            self.kill(follower)
+            self.cluster.kill(follower)
             shutil.rmtree(os.path.join(self.cluster.directory, f"node{follower}"))
             self.cluster.restart(follower)
             node = Endpoint("127.0.0.1", self.cluster.client_port + follower, clusters.ASK_SECONDS_MAX)
@@ -232,7 +227,8 @@ def main() -> None:
         f" {VALUE_BYTES_MIN:,} to {VALUE_BYTES_MAX:,} bytes in random key order; {SINGLE[0]} clients for single puts,"
         f" {BACKGROUND[0]} during the rebuild",
     ]
-    huge = Huge(args, LimitedVaultDb(args.vaultdb, NODES, os.path.join(args.data, "nodes"), args.memory))
+    directory = os.path.realpath(os.path.join(args.data, "nodes"))
+    huge = Huge(args, clusters.VaultDbAsEtcd(os.path.realpath(args.vaultdb), NODES, directory, memory_mib_max=args.memory))
     try:
         with huge.cluster:
             huge.load()

@@ -53,7 +53,7 @@ def pod(number: int) -> dict[str, object]:
 
 def cpu_seconds(store: certified.Store) -> float:
     """From the processes' own clocks, see clock_getcpuclockid(3). The ticks in /proc are too coarse for idle nodes."""
-    return sum(time.clock_gettime(~int(process.pid) << 3 | 2) for process in store.processes)
+    return sum(time.clock_gettime(~node.pid << 3 | 2) for node in store.nodes)
 
 
 def cpu_percent(stores: list[certified.Store], seconds: float) -> list[float]:

@@ -112,8 +112,7 @@ class Store:
         cluster.wait_idle(usage.IDLE_SECONDS_MAX)
         os.sync()
         begin = time.monotonic()
-        cluster.nodes = 2
-        cluster.processes.append(cluster.spawn(1))
+        cluster.add_node()
         checks.wait_until("the new node is a voter", STEP_SECONDS_MAX, cluster.formed, JOIN_POLL_SECONDS)
         # A voter may still lack thousands of entries, and here each has 100 keys.
         checks.wait_until("the new node has all keys", STEP_SECONDS_MAX, lambda: self.revision(1) == self.revision(0), JOIN_POLL_SECONDS)

@@ -61,7 +61,7 @@ def measure(cluster, load, time, follower=False):
     """Runs `load(endpoint)` against the leader or a follower. Adds to its report what the nodes needed."""
     leader = cluster.wait_leader()
     before = sum(cluster.cpu_seconds())
-    report = load(cluster.endpoint((leader + 1) % cluster.nodes if follower else leader))
+    report = load(cluster.endpoint((leader + 1) % cluster.size if follower else leader))
     used = sum(cluster.cpu_seconds()) - before
     report["leader_moved"] = cluster.wait_leader() != leader
     # The warm-up is load as well, at about the same rate.

@@ -71,7 +71,7 @@ class Suite:
         flags += ["--keys", str(load.keys)]
         flags += ["--verify"] if load.level and not load.channels else []
         flags += ["--zipf", ZIPF] if load.zipf else []
-        node = (cluster.wait_leader() + (load.role == "follower")) % cluster.nodes
+        node = (cluster.wait_leader() + (load.role == "follower")) % cluster.size
 
         if load.channels:
             endpoint = cluster.etcd_endpoint(node)

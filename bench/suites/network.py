@@ -68,7 +68,7 @@ def parse_rows(text: str) -> list[Row]:
 
 def run_load(args: argparse.Namespace, cluster: Delayed, row: Row, seed: int) -> Report:
     leader = cluster.place_leader()
-    followers = [node for node in range(cluster.nodes) if node != leader and not row.layout.is_tiebreaker(node)]
+    followers = [node for node in range(cluster.size) if node != leader and not row.layout.is_tiebreaker(node)]
     # Clients are dealt out in this order, so a single one is at a follower.
     nodes = [leader] if row.load == "lead" else [*followers, leader]
     reads = row.load in ("get", "mix")

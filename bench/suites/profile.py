@@ -53,7 +53,7 @@ def profile(args, connections):
             reports.append(loads.vaultdb(args.vaultdb, cluster.endpoint(leader), connections, time))
 
         def counters():
-            used = [cpu_us(process.pid) for process in cluster.processes]
+            used = [cpu_us(node.pid) for node in cluster.nodes]
             return time.monotonic(), used, stage_totals(cluster.url(leader, "/metrics"))
 
         thread = threading.Thread(target=load)

@@ -38,7 +38,7 @@ class VaultDb(clusters.BootstrappedVaultDb):
         return "PUT", f"/v1/kv/{key}?timeout={round(WRITE_SECONDS_MAX * 1000)}ms", "v"
 
     def term(self):
-        found = [clusters.ask(self.url(node, "/status")) for node in range(self.nodes)]
+        found = [clusters.ask(self.url(node, "/status")) for node in range(self.size)]
         return max(status["cluster"]["term"] for status in found if status)
 
 
@@ -48,7 +48,7 @@ class Etcd(clusters.Etcd):
         return "POST", "/v3/kv/put", json.dumps(body)
 
     def term(self):
-        found = [clusters.ask(self.url(node, "/v3/maintenance/status"), {}) for node in range(self.nodes)]
+        found = [clusters.ask(self.url(node, "/v3/maintenance/status"), {}) for node in range(self.size)]
         return max(int(status["raftTerm"]) for status in found if status)
 
 
@@ -151,10 +151,11 @@ class Recovery:
         leader = cluster.wait_leader()
         with Writer(cluster, (node for node in range(NODES) if node != leader)) as writer:
             writer.first_after(time.monotonic())
-            cluster.processes[leader].kill()
+            # The measurement begins at the signal, not at the exit.
+            cluster.nodes[leader].send_signal(signal.SIGKILL)
             self.record(system, "leader killed", writer.first_after(time.monotonic()))
-        cluster.processes[leader].wait(timeout=clusters.STOP_SECONDS_MAX)
-        cluster.processes[leader] = cluster.spawn(leader)
+        cluster.nodes[leader].wait_exit(clusters.STOP_SECONDS_MAX)
+        cluster.restart(leader)
         cluster.wait_leader()
 
     def stop_and_continue(self, system, cluster):
@@ -162,11 +163,11 @@ class Recovery:
         stopped = (leader + 1) % NODES
         with Writer(cluster, (node for node in range(NODES) if node != stopped)) as writer:
             writer.first_after(time.monotonic())
-            cluster.processes[stopped].send_signal(signal.SIGSTOP)
+            cluster.nodes[stopped].send_signal(signal.SIGSTOP)
             try:
                 time.sleep(STOPPED_SECONDS)
             finally:
-                cluster.processes[stopped].send_signal(signal.SIGCONT)
+                cluster.nodes[stopped].send_signal(signal.SIGCONT)
             moment = time.monotonic()
             time.sleep(OBSERVED_SECONDS)
             self.record(system, "a node returns", writer.longest_gap(moment))
@@ -175,11 +176,9 @@ class Recovery:
         self.disturbances.setdefault((system, "disturbance"), []).append((failed, cluster.term() - term, changed))
 
     def restart_all(self, system, cluster):
-        for process in cluster.processes:
-            process.kill()
-        for process in cluster.processes:
-            process.wait(timeout=clusters.STOP_SECONDS_MAX)
-        cluster.processes = [cluster.spawn(node) for node in range(NODES)]
+        cluster.kill_all()
+        for node in range(NODES):
+            cluster.restart(node)
         moment = time.monotonic()
         with Writer(cluster, range(NODES)) as writer:
             self.record(system, "restart of all", writer.first_after(moment))
@@ -205,8 +204,7 @@ class Recovery:
             loads.prefill(cluster, self.args.vaultdb, keys)
             cluster.wait_idle()
             begin = time.monotonic()
-            cluster.nodes = 4
-            cluster.processes.append(cluster.spawn(3))
+            cluster.add_node()
             checks.wait_until("the empty node is a voter", JOIN_SECONDS_MAX, cluster.formed)
             self.joins[("join", keys)] = time.monotonic() - begin
 

@@ -34,10 +34,8 @@ def execute(command: Sequence[str], environment: dict[str, str]) -> float:
 
 
 def destroy(cluster: clusters.Cluster) -> None:
-    for process in cluster.processes:
-        process.kill()
-    for node, process in enumerate(cluster.processes):
-        process.wait(timeout=clusters.STOP_SECONDS_MAX)
+    cluster.kill_all()
+    for node in range(cluster.size):
         shutil.rmtree(os.path.join(cluster.directory, f"node{node}"))
 
 

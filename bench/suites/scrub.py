@@ -2,7 +2,6 @@
 for the one in which it has run."""
 
 import re
-import subprocess
 from typing import Any
 
 import checks
@@ -24,9 +23,8 @@ PAUSE = "10s"
 class OneScrubs(clusters.VaultDb):
     """The nodes of a real cluster do not scrub at the same time either."""
 
-    def spawn(self, node: int) -> subprocess.Popen[bytes]:
-        interval = {"VAULTDB_SCRUB_INTERVAL_MS": PAUSE if node == 0 else "0"}
-        return clusters.spawn(self.command(node), self.log(node), self.environment | interval)
+    def variables(self, node: int) -> dict[str, str]:
+        return {"VAULTDB_SCRUB_INTERVAL_MS": PAUSE if node == 0 else "0"}
 
     def scrubbed_bytes(self) -> int:
         _, metrics = Endpoint("127.0.0.1", self.client_port, clusters.ASK_SECONDS_MAX).request("GET", "/metrics")

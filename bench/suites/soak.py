@@ -32,7 +32,7 @@ def slope_mib_per_minute(samples):
 
 def sample(cluster, load, seconds, interval):
     """A list of (seconds since the start, resident MiB) for each node, until the load ends."""
-    samples = [[] for _ in range(cluster.nodes)]
+    samples = [[] for _ in range(cluster.size)]
     begin = due = time.monotonic()
     while load.poll() is None:
         now = time.monotonic()

@@ -44,8 +44,8 @@ class Spread:
         with clusters.VaultDb(self.args.vaultdb, NODES, os.path.join(self.args.data, "nodes"), settings) as cluster:
             groups = [self.quotas.group(f"node{node}") for node in range(NODES)]
             try:
-                for group, process in zip(groups, cluster.processes):
-                    group.take(process.pid)
+                for group, node in zip(groups, cluster.nodes):
+                    group.take(node.pid)
                 loads.prefill(cluster, self.args.vaultdb, KEYS)
                 cluster.wait_idle()
                 for group in groups:

@@ -67,7 +67,7 @@ class Summary(Suite):
         found = {}
         for name in names:
             operation, clients, *others = name.split()
-            load = Load(cluster.name, cluster.nodes, operation, int(clients), ROLES["follower" in others], keys=self.KEYS)
+            load = Load(cluster.name, cluster.size, operation, int(clients), ROLES["follower" in others], keys=self.KEYS)
             if "grpc" in others:
                 choices = [load._replace(channels=count) for count in self.CHANNELS if count <= load.clients]
                 load = max(choices, key=lambda choice: self.run(cluster, choice, (self.TRIAL_SECONDS, self.WARMUP_SECONDS))[RATE])

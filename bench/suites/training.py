@@ -17,24 +17,24 @@ COMMAND_SECONDS_MAX = 300
 
 
 def load_http(cluster: clusters.VaultDb) -> None:
-    leader, everyone = cluster.endpoint(cluster.wait_leader()), ",".join(map(cluster.endpoint, range(cluster.nodes)))
+    leader, everyone = cluster.endpoint(cluster.wait_leader()), ",".join(map(cluster.endpoint, range(cluster.size)))
     flags = ["--keys", str(KEYS), *cluster.sign_in()]
     loads.prefill(cluster, cluster.binary, KEYS)
     loads.vaultdb(cluster.binary, leader, 1, LONG_TIME, "put", flags)
     for operation in ("put", "get", "batch"):
-        for endpoints, clients in ((leader, 64), (everyone, cluster.nodes)):
+        for endpoints, clients in ((leader, 64), (everyone, cluster.size)):
             loads.vaultdb(cluster.binary, endpoints, clients, TIME, operation, flags)
     loads.vaultdb(cluster.binary, everyone, 64, TIME, "get", [*flags, "--consistency", "stale"])
 
 
 def load_etcd(cluster: clusters.Cluster, generator: str) -> None:
     endpoints = crowd.endpoints(cluster)
-    loads.etcd(generator, endpoints, 64, TIME, cluster.nodes, "get", ["--prefill"])
+    loads.etcd(generator, endpoints, 64, TIME, cluster.size, "get", ["--prefill"])
     # Large values come last, because the other loads would read them.
     for load in sorted(crowd.LOADS.values(), key=lambda load: load.value_bytes):
         flags = ["--kind", load.kind, "--value-size", str(load.value_bytes)]
-        loads.etcd(generator, endpoints, min(load.in_flight, 256), TIME, cluster.nodes, "crowd", flags)
-    loads.etcd(generator, endpoints, 128, LONG_TIME, cluster.nodes, "objects")
+        loads.etcd(generator, endpoints, min(load.in_flight, 256), TIME, cluster.size, "crowd", flags)
+    loads.etcd(generator, endpoints, 128, LONG_TIME, cluster.size, "objects")
 
 
 def run_commands(node: clusters.Cluster) -> None:

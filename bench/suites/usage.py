@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import clusters
+from nodes import TICKS_PER_SECOND
 
 # The JSON of a load generator.
 Report = dict[str, Any]
@@ -28,7 +29,7 @@ def threads(pid: int) -> dict[str, tuple[str, float]]:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             head, _, tail = (task / "stat").read_text().rpartition(")")
             user, kernel = tail.split()[11:13]
-            found[task.name] = (head.partition("(")[2], (int(user) + int(kernel)) / clusters.TICKS_PER_SECOND)
+            found[task.name] = (head.partition("(")[2], (int(user) + int(kernel)) / TICKS_PER_SECOND)
     return found
 
 
@@ -55,7 +56,7 @@ def measure(cluster: clusters.Cluster, load: Callable[[], Report], unit: str = "
     """Runs a load without a warm-up. Adds to its report what all nodes used for each `unit` until they were idle again."""
 
     def all_threads() -> dict[str, tuple[str, float]]:
-        return {task: found for process in cluster.processes for task, found in threads(process.pid).items()}
+        return {task: found for node in cluster.nodes for task, found in threads(node.pid).items()}
 
     leader, written_before = cluster.wait_leader(), device_bytes(cluster.directory)
     cpu_before, threads_before = sum(cluster.cpu_seconds()), all_threads()

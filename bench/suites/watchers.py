@@ -72,7 +72,7 @@ def fan_out(cluster, args):
     before, watchers, delays = resident_mb(), [], []
     with contextlib.ExitStack() as stack:
         while missing := args.watchers - len(watchers):
-            opening = [connect(stack, cluster, number % cluster.nodes) for number in range(min(missing, OPENING_MAX))]
+            opening = [connect(stack, cluster, number % cluster.size) for number in range(min(missing, OPENING_MAX))]
             for watcher in opening:
                 request(watcher, "key=hot")
             Receiver(opening).wait_for(b"event: progress")

@@ -78,18 +78,18 @@ class Experiment:
         # Writes to specific nodes, besides the load. They are checked at the end as well.
         self.probes = []
         # How often files of each node were damaged since its disk was last empty.
-        self.damaged = [0] * cluster.nodes
+        self.damaged = [0] * cluster.size
 
     def leader(self):
         return checks.wait_until("a leader", SERVING_SECONDS_MAX, self.watch.leader)
 
     def any_node(self):
-        return self.random.randrange(self.cluster.nodes)
+        return self.random.randrange(self.cluster.size)
 
     def follower(self):
         # Exactly one draw, so that the later choices of a seed do not depend on who leads.
-        distance = self.random.randrange(1, self.cluster.nodes)
-        return (self.leader() + distance) % self.cluster.nodes
+        distance = self.random.randrange(1, self.cluster.size)
+        return (self.leader() + distance) % self.cluster.size
 
     def begin(self, title, lasts=0.0):
         self.result = Result(title, time.monotonic() - self.terminal.start, lasts)

@@ -89,7 +89,7 @@ def destroy_and_restore(run: Experiment) -> tuple[Result, float]:
     archived = wait_archived(run)
     time.sleep(run.random.uniform(0.0, DELAY_SECONDS_MAX))
     result: Result = run.begin("wiped all five disks at once")
-    run.cluster.kill(range(run.cluster.nodes), math.inf, wiped=True)
+    run.cluster.kill_for(range(run.cluster.size), math.inf, wiped=True)
     # No retry may reach the restored cluster, where it would hide a lost write.
     run.load.stop(retry=False)
     result.detected = 0.0

@@ -66,8 +66,8 @@ def stall_disk(run, _):
 def kill_two(run, _):
     leader, other = run.leader(), run.follower()
     run.begin(f"killed the leader and {name(other)}", AWAY_SECONDS)
-    run.cluster.kill([leader, other], AWAY_SECONDS)
-    rest = set(range(run.cluster.nodes)) - {leader, other}
+    run.cluster.kill_for([leader, other], AWAY_SECONDS)
+    rest = set(range(run.cluster.size)) - {leader, other}
     run.wait_detected(nodes=rest, seen=lambda: new_leader(run, leader))
     run.wait_serving("writing again", run.writes_succeed)
     run.wait_healthy("a new leader; both nodes restarted and caught up")
@@ -76,7 +76,7 @@ def kill_two(run, _):
 def cut_network(run, _):
     leader, other = run.leader(), run.follower()
     minority = (leader, other)
-    majority = [node for node in range(run.cluster.nodes) if node not in minority]
+    majority = [node for node in range(run.cluster.size) if node not in minority]
     run.begin(f"cut the leader and {name(other)} off from the others")
     for a in minority:
         for b in majority:
@@ -97,7 +97,7 @@ def corrupt_file(run, turn):
     run.inject(node, "flip_bits", file=file)
     if file == "wal":
         # Old log entries are only read at a start.
-        run.cluster.kill([node], 0.0)
+        run.cluster.kill_for([node], 0.0)
 
     def noticed():
         if file == "rocksdb":
@@ -110,7 +110,7 @@ def corrupt_file(run, turn):
 
 
 def corrupt_majority(run: Experiment, _: int) -> None:
-    nodes = run.random.sample(range(run.cluster.nodes), 3)
+    nodes = run.random.sample(range(run.cluster.size), 3)
     run.begin(f"corrupted {', '.join(map(name, nodes))} at once")
     for node, file in zip(nodes, ("rocksdb", "wal", "rocksdb")):
         run.damaged[node] += 1
@@ -127,7 +127,7 @@ def choke_leader(run: Experiment, _: int) -> None:
     # Nothing after this entry can be committed, while the heartbeats go on.
     api.call(run.cluster.ports[leader], "PUT", "/v1/kv/large?timeout=100ms", LARGE_VALUE)
     run.wait_detected(nodes={leader}, components={"cluster"}, seen=lambda: new_leader(run, leader))
-    run.wait_serving("new leader writing", lambda: new_leader(run, leader) and run.serves((leader + 1) % run.cluster.nodes))
+    run.wait_serving("new leader writing", lambda: new_leader(run, leader) and run.serves((leader + 1) % run.cluster.size))
     run.end_fault(0.0)
     run.wait_healthy("the leader found that it cannot commit, and resigned")
 
@@ -139,8 +139,8 @@ def wipe_disk(run, _):
     run.damaged[node] = 0
     before = wait_member_id(run, node)
     run.begin(f"wiped the disk of {name(node)}")
-    run.cluster.kill([node], 0.0, wiped=True)
-    others = set(range(run.cluster.nodes)) - {node}
+    run.cluster.kill_for([node], 0.0, wiped=True)
+    others = set(range(run.cluster.size)) - {node}
     run.wait_detected(nodes=others, seen=lambda: unreachable(run, node) or new_member(run, node, before))
     run.wait_serving("rebuilt from its peers", lambda: new_member(run, node, before) and run.serves(node))
     run.wait_healthy("joined again under its old name and replaced its old vote")

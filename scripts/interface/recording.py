@@ -20,9 +20,9 @@ from typing import Any
 sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
 
 import checks
-import clusters
 from answers import TIMEOUT_SECONDS, Answer
 from facts import Fact, essential, parse, render, words
+from nodes import log_tail
 from session import Session, until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -145,7 +145,7 @@ class Replay:
             try:
                 answer = self._step(session, step, expected)
             except (OSError, LookupError, TypeError, ValueError, subprocess.TimeoutExpired, checks.Failed) as error:
-                logs = "\n".join(map(clusters.log_tail, session.directory.glob("*.log")))
+                logs = "\n".join(map(log_tail, session.directory.glob("*.log")))
                 self.failures.append(f"{place}: {error!r}\n{logs}")
                 return
             if recorded - answer.facts:

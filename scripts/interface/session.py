@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shlex
+import signal
 import socket
 import subprocess
 import threading
@@ -13,10 +14,10 @@ from pathlib import Path
 from string import Template
 
 import checks
-import clusters
 import command_lines
 from answers import TIMEOUT_SECONDS, Answer, Request, of_json_lines, over_grpc, over_http, protobuf
 from facts import Fact, parse_facts, words
+from nodes import Node
 
 NODES = ("n0", "n1", "n2")
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS")
@@ -38,7 +39,7 @@ def until(is_done: Callable[[Answer], bool], attempt: Callable[[], Answer], seco
 class Session:
     def __init__(self, binary: Path, directory: Path) -> None:
         self.binary, self.directory = binary, directory
-        self.nodes: dict[str, subprocess.Popen[bytes]] = {}
+        self.nodes: dict[str, Node] = {}
         # An address of loopback that no other thread or process uses, so that the ports are free.
         host = socket.inet_ntoa((127 << 24 | 1 << 23 | threading.get_native_id()).to_bytes(4, "big"))
         names = ["closed", *(node + port for node in NODES for port in ("", "_raft", "_etcd"))]
@@ -51,7 +52,6 @@ class Session:
     def close(self) -> None:
         for node in self.nodes.values():
             node.kill()
-            node.wait()
         self.closed.close()
 
     def run(self, step: str) -> Answer:
@@ -101,8 +101,8 @@ class Session:
                 return self._start(name, {"at": f"{name}_etcd"} | options, ["etcd", "--name", name, *flags], environment)
             case ["stop" | "wait" as verb, name]:
                 if verb == "stop":
-                    self.nodes[name].terminate()
-                return Answer(words(f"exit={self.nodes[name].wait(TIMEOUT_SECONDS)}"))
+                    self.nodes[name].send_signal(signal.SIGTERM)
+                return Answer(words(f"exit={self.nodes[name].wait_exit(TIMEOUT_SECONDS)}"))
         raise ValueError(f"not a step: {arguments}")
 
     def _request(self, options: dict[str, str], method: str, target: str, headers: dict[str, str], body: bytes | None) -> Request:
@@ -117,7 +117,7 @@ class Session:
         )
 
     def _start(self, name: str, options: dict[str, str], arguments: list[str], environment: dict[str, str]) -> Answer:
-        assert name not in self.nodes or self.nodes[name].poll() is not None, f"{name} runs already"
+        assert name not in self.nodes or not self.nodes[name].is_running(), f"{name} runs already"
 
         def is_ready() -> bool:
             try:
@@ -125,9 +125,9 @@ class Session:
             except OSError:
                 return False
 
-        node = self.nodes[name] = clusters.spawn([self.binary, *arguments], self.directory / f"{name}.log", environment, self.directory)
-        checks.wait_until(f"{name} is ready", TIMEOUT_SECONDS, lambda: node.poll() is not None or is_ready(), POLL_SECONDS)
-        code = node.returncode
+        node = self.nodes[name] = Node([self.binary, *arguments], self.directory / f"{name}.log", env=environment).start()
+        checks.wait_until(f"{name} is ready", TIMEOUT_SECONDS, lambda: not node.is_running() or is_ready(), POLL_SECONDS)
+        code = node.exit_code()
         return Answer(words("ready" if code is None else f"exit={code}"))
 
     def _flags(self, command: list[str], environment: dict[str, str]) -> Iterator[Fact]:

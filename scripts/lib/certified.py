@@ -75,10 +75,6 @@ class Store(clusters.Cluster):
     def leader(self, among: Sequence[int] = range(NODES)) -> int | None:
         return clusters.etcd_leader({node: self.etcd_url(node) for node in among}, self.certificates.tls)
 
-    def kill(self, node: int) -> None:
-        self.processes[node].kill()
-        self.processes[node].wait()
-
 
 class VaultDb(Store):
     name = "VaultDB"

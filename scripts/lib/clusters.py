@@ -1,29 +1,26 @@
-"""Local clusters of VaultDB and etcd: start, wait, measure processor time and memory, stop.
-
-Signals only processes that it started. Every wait has a limit.
-"""
+"""Runs a cluster of VaultDB or etcd on loopback. A subclass gives the command line of each node, and nodes.py runs it."""
 
 import functools
 import http.client
 import os
-import re
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
 import time
 import urllib.parse
+from pathlib import Path
 
 import command_lines
 from checks import Failed, wait_until
 from endpoint import Endpoint
+from nodes import ContainerNode, Node
 
 START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 15
 ASK_SECONDS_MAX = 2
 FORMED_POLL_SECONDS = 0.02
-LOG_TAIL_BYTES = 3000
-TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 # Timers and heartbeats of an idle node take less than this share of a processor.
 IDLE_SHARE_MAX = 0.04
 IDLE_PROBE_SECONDS = 0.5
@@ -54,18 +51,6 @@ def etcd_leader(urls: dict[int, str], tls: ssl.SSLContext | None = None) -> int 
     return nodes.get(leaders.pop()) if len(leaders) == 1 else None
 
 
-def spawn(command, log, environment, directory=None) -> subprocess.Popen[bytes]:
-    """Starts a server that appends its output to the file `log`."""
-    with open(log, "ab") as file:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=environment, cwd=directory)
-
-
-def log_tail(path) -> str:
-    with open(path, "rb") as log:
-        log.seek(max(0, os.path.getsize(path) - LOG_TAIL_BYTES))
-        return f"--- the end of {path}\n{log.read().decode(errors='replace')}"
-
-
 def port_is_free(port):
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -84,18 +69,29 @@ class Cluster:
     client_port = 0
     peer_port = 0
 
-    def __init__(self, binary: str, nodes: int, directory: str, settings: dict[str, str] | None = None, shift: int = 0) -> None:
-        """`settings`: environment variables of the nodes. `shift`: added to the ports, so that clusters can run side by side."""
+    def __init__(
+        self, binary: str, size: int, directory: str, settings: dict[str, str] | None = None, shift: int = 0,
+        memory_mib_max: int | None = None,
+    ) -> None:
+        """`settings` are environment variables of the nodes. `shift` is added to the ports, so that clusters can run side by side.
+
+        With `memory_mib_max`, each node runs in a container with this limit, and `binary` and `directory` must be absolute paths.
+        """
         self.binary = binary
-        self.nodes = nodes
+        self.size = size
         self.directory = directory
         self.settings = settings or {}
         self.client_port += shift
         self.peer_port += shift
-        self.processes = []
+        self.memory_mib_max = memory_mib_max
+        self.nodes: list[Node] = []
 
     def command(self, node: int) -> list[str]:
         raise NotImplementedError
+
+    def variables(self, node: int) -> dict[str, str]:
+        """Returns the environment variables that only this node gets."""
+        return {}
 
     def etcd_endpoint(self, node: int) -> str:
         raise NotImplementedError
@@ -114,81 +110,91 @@ class Cluster:
         return http.client.HTTPConnection("127.0.0.1", self.client_port + node, timeout=timeout)
 
     def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stop()
+
+    def start(self) -> None:
+        """Starts all nodes with empty directories, and waits until they have formed a cluster."""
         shutil.rmtree(self.directory, ignore_errors=True)
         os.makedirs(self.directory)
-        for node in range(self.nodes):
+        for node in range(self.size):
             for port in (self.client_port + node, self.peer_port + node):
                 if not port_is_free(port):
                     raise Failed(f"port {port} of localhost is in use; {self.name} needs it")
-        # VAULTDB_* and ETCD_* would change the nodes' settings.
+        # The user's own VAULTDB_* and ETCD_* would change the settings of the nodes.
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("VAULTDB_", "ETCD_"))}
         self.environment = inherited | self.settings
         try:
             self.started = time.monotonic()
             self.spawn_all()
-            wait_until(f"{self.nodes} nodes of {self.name} form a cluster", START_SECONDS_MAX, self.formed, FORMED_POLL_SECONDS)
+            wait_until(f"{self.size} nodes of {self.name} form a cluster", START_SECONDS_MAX, self.formed, FORMED_POLL_SECONDS)
         except BaseException as error:
             tails = self.log_tails()
             self.stop()
             if isinstance(error, Failed):
                 raise Failed(f"{error}\n{tails}") from None
             raise
-        return self
 
-    def __exit__(self, *_):
-        self.stop()
+    def stop(self) -> None:
+        # The data is deleted, so the nodes need no clean shutdown.
+        self.kill_all()
+        self.nodes = []
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     def spawn_all(self) -> None:
-        # One by one, so that an interruption stops those already running.
-        for node in range(self.nodes):
-            self.processes.append(self.spawn(node))
+        # Each node is listed as soon as it runs, so that an interruption stops it.
+        for node in range(self.size):
+            self.nodes.append(self.spawn(node))
 
-    def spawn(self, node):
-        return spawn(self.command(node), self.log(node), self.environment)
+    def spawn(self, node: int) -> Node:
+        if self.memory_mib_max:
+            return ContainerNode(self.command(node), self.log(node), self.settings | self.variables(node), self.memory_mib_max).start()
+        # The paths in the command may be relative to our own working directory.
+        return Node(self.command(node), self.log(node), self.variables(node), env=self.environment, cwd=Path.cwd()).start()
+
+    def add_node(self) -> None:
+        """Starts one more node, and does not wait until it has joined."""
+        self.size += 1
+        self.nodes.append(self.spawn(self.size - 1))
+
+    def kill(self, node: int) -> None:
+        """Sends SIGKILL, and waits for the exit."""
+        self.nodes[node].kill(seconds=STOP_SECONDS_MAX)
+
+    def kill_all(self) -> None:
+        # All nodes get the signal before the first wait, so that none has time to react to the loss of another.
+        for node in self.nodes:
+            node.send_signal(signal.SIGKILL)
+        for node in self.nodes:
+            node.kill(seconds=STOP_SECONDS_MAX)
 
     def restart(self, node: int) -> None:
-        """A node that has exited."""
-        self.processes[node] = self.spawn(node)
+        """Starts a node that was killed or stopped, with the cluster's current binary and environment."""
+        self.nodes[node] = self.spawn(node)
 
-    def formed(self):
-        for node, process in enumerate(self.processes):
-            if process.poll() is not None:
-                raise Failed(f"node {node} of {self.name} exited with code {process.returncode}")
+    def formed(self) -> bool:
+        for node in self.nodes:
+            node.expect_running()
         return self.leader() is not None
 
     def wait_leader(self) -> int:
         return wait_until(f"{self.name} has a leader", START_SECONDS_MAX, self.leader)
 
-    def log(self, node: int) -> str:
-        return os.path.join(self.directory, f"node{node}.log")
+    def log(self, node: int) -> Path:
+        return Path(self.directory, f"node{node}.log")
 
-    def log_tails(self):
-        return "\n".join(log_tail(self.log(node)) for node in range(self.nodes) if os.path.exists(self.log(node)))
+    def log_tails(self) -> str:
+        return "\n".join(node.log_tail() for node in self.nodes)
 
-    def memory_mib(self):
-        """(resident, peak resident) of each node."""
-        found = []
-        for node, process in enumerate(self.processes):
-            try:
-                with open(f"/proc/{process.pid}/status", encoding="utf-8") as status:
-                    text = status.read()
-                values = [int(re.search(rf"{key}:\s+(\d+) kB", text)[1]) / 1024 for key in ("VmRSS", "VmHWM")]
-            except (OSError, TypeError):
-                raise Failed(f"node {node} of {self.name} is not running\n{self.log_tails()}") from None
-            found.append(tuple(values))
-        return found
+    def memory_mib(self) -> list[tuple[float, float]]:
+        """Returns the resident memory of each node, and its peak."""
+        return [(node.memory_mib(), node.memory_mib("VmHWM")) for node in self.nodes]
 
     def cpu_seconds(self) -> list[float]:
-        """Processor time used by each node so far, user and kernel."""
-        used = []
-        for node, process in enumerate(self.processes):
-            try:
-                with open(f"/proc/{process.pid}/stat", encoding="utf-8") as stat:
-                    fields = stat.read().rpartition(")")[2].split()
-            except OSError:
-                raise Failed(f"node {node} of {self.name} is not running\n{self.log_tails()}") from None
-            used.append((int(fields[11]) + int(fields[12])) / TICKS_PER_SECOND)
-        return used
+        return [node.cpu_seconds() for node in self.nodes]
 
     def wait_idle(self, seconds=IDLE_SECONDS_MAX):
         """Waits until flushes, compactions and replication are done: no node uses more than IDLE_SHARE_MAX of a processor."""
@@ -202,15 +208,6 @@ class Cluster:
             return busiest <= IDLE_SHARE_MAX * IDLE_PROBE_SECONDS
 
         wait_until(f"{self.name} is idle", seconds, idle)
-
-    def stop(self):
-        # No clean shutdown needed: the data is deleted.
-        for process in self.processes:
-            process.kill()
-        for process in self.processes:
-            process.wait(timeout=STOP_SECONDS_MAX)
-        self.processes = []
-        shutil.rmtree(self.directory, ignore_errors=True)
 
 
 class VaultDb(Cluster):
@@ -239,13 +236,13 @@ class VaultDb(Cluster):
 
     def leader(self):
         leaders = set()
-        for node in range(self.nodes):
+        for node in range(self.size):
             status = self.status(node)
             if status is None:
                 return None
             cluster = status["cluster"]
             voters = [member for member in cluster["members"] if member["role"] == "voter"]
-            if len(voters) != self.nodes:
+            if len(voters) != self.size:
                 return None
             leaders.add(cluster["leader"])
         if len(leaders) != 1 or None in leaders:
@@ -257,7 +254,7 @@ class BootstrappedVaultDb(VaultDb):
     """All nodes start at the same time with the same flags and form the cluster by themselves."""
 
     def peer_flags(self, node: int) -> list[str]:
-        return command_lines.bootstrap([self.endpoint(number) for number in range(self.nodes)])
+        return command_lines.bootstrap([self.endpoint(number) for number in range(self.size)])
 
 
 class SecureVaultDb(BootstrappedVaultDb):
@@ -325,13 +322,13 @@ class Etcd(Cluster):
     etcd_endpoint = endpoint
 
     def command(self, node: int) -> list[str]:
-        peers = {f"node{number}": f"http://127.0.0.1:{self.peer_port + number}" for number in range(self.nodes)}
+        peers = {f"node{number}": f"http://127.0.0.1:{self.peer_port + number}" for number in range(self.size)}
         name = f"node{node}"
         own = command_lines.etcd(name, os.path.join(self.directory, name), f"http://127.0.0.1:{self.client_port + node}", peers[name])
         return [self.binary, *own, command_lines.initial_cluster(peers), "--log-level", "error"]
 
     def leader(self):
-        return etcd_leader({node: self.url(node, "") for node in range(self.nodes)})
+        return etcd_leader({node: self.url(node, "") for node in range(self.size)})
 
 
 class Hello(Cluster):

@@ -10,7 +10,7 @@ from pathlib import Path
 import checks
 from certified import Store
 from kubernetes_api import Api
-from programs import Server
+from nodes import Node
 
 ADDRESS = "192.0.2.1"
 START_SECONDS_MAX = 240
@@ -25,7 +25,7 @@ class ControlPlane:
 
     def __init__(self, programs: Path, directory: Path, store: Store, port: int = 6443) -> None:
         self.programs, self.directory, self.store, self.port = programs, directory, store, port
-        self.servers: dict[str, Server] = {}
+        self.servers: dict[str, Node] = {}
         token = secrets.token_hex(16)
         self.api = Api(ADDRESS, port, token, store.certificates.tls)
         directory.mkdir(parents=True, exist_ok=True)
@@ -45,7 +45,7 @@ class ControlPlane:
 
     def start(self, name: str, *flags: str) -> None:
         self.stop(name)
-        self.servers[name] = Server([str(self.programs / name), *flags], self.log(name))
+        self.servers[name] = Node([self.programs / name, *flags], self.log(name)).start()
 
     def stop(self, *names: str) -> None:
         for name in names:
@@ -82,7 +82,8 @@ class ControlPlane:
     def restart_exited_controllers(self) -> None:
         """As a kubelet would. They exit by design when they cannot renew their lease for 10 s."""
         for name in self.servers.keys() - {API_SERVER}:
-            self.servers[name].restart_if_exited()
+            if not self.servers[name].is_running():
+                self.servers[name].start()
 
     def wait_for(self, path: str) -> None:
         def answers() -> bool:

@@ -24,10 +24,10 @@ def call(*arguments: str, stdin: str = "", check: bool = True, stderr: int | Non
     return done.stdout.strip()
 
 
-def create_limited(purpose: str, memory_mib: int, *arguments: str, network: str = "host") -> str:
+def create_limited(purpose: str, memory_mib: int, *arguments: str) -> str:
     """Creates a container with a memory limit and no swap. Returns its name, which is unique."""
     name = f"vaultdb-{purpose}-{uuid.uuid4().hex[:12]}"
-    call("create", f"--name={name}", f"--network={network}", f"--memory={memory_mib}m", f"--memory-swap={memory_mib}m", *arguments)
+    call("create", f"--name={name}", f"--memory={memory_mib}m", f"--memory-swap={memory_mib}m", *arguments)
     return name
 
 

@@ -7,7 +7,7 @@ import signal
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-import clusters
+from nodes import Node, log_tail
 
 
 def sections(page: Path) -> dict[str, str]:
@@ -48,13 +48,13 @@ def run(
             command = f'{{ {command}\n}} > "{home}/output{number}"'
         script.append(command)
     log = home / "shell.log"
-    shell = clusters.spawn(["setsid", "bash", "-ec", "\n".join(script)], log, environment, home)
+    shell = Node(["setsid", "bash", "-ec", "\n".join(script)], log, env=environment).start()
     try:
-        assert shell.wait(seconds) == 0, "a command failed"
+        assert shell.wait_exit(seconds) == 0, "a command failed"
         for output, lines in expected.items():
             assert output.read_text().splitlines() == lines, f"the page shows {lines}, and the command printed {output.read_text()!r}"
         yield log.read_text().splitlines()
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(shell.pid, signal.SIGKILL)
-        print(*map(clusters.log_tail, sorted(home.glob("*.log"))), sep="\n")
+        print(*map(log_tail, sorted(home.glob("*.log"))), sep="\n")

@@ -1,15 +1,13 @@
-"""Runs commands and servers, by default without the user's settings and credentials."""
+"""Runs commands, by default without the user's settings and credentials."""
 
 import shutil
-import signal
 import subprocess
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 import checks
-import clusters
 
 # No update checks, no look-ups of cloud credentials, and no session bus, which a library in Vault would start.
 QUIET = {"CHECKPOINT_DISABLE": "1", "AWS_EC2_METADATA_DISABLED": "true", "DBUS_SESSION_BUS_ADDRESS": "disabled:"}
@@ -50,36 +48,3 @@ def output(*command: Any, **options: Any) -> str:
 def wait_until(what: str, check: Callable[[], Any]) -> Any:
     """Returns the first result of `check` that is true."""
     return checks.wait_until(what, WAIT_SECONDS_MAX, lambda: check() or None, POLL_SECONDS)
-
-
-class Server:
-    """A running program that appends its output to `log`."""
-
-    def __init__(self, command: Sequence[str | Path], log: Path, variables: Mapping[str, str] | None = None) -> None:
-        self.command = command
-        self.log = log
-        self.variables = environment(log.parent) | dict(variables or {})
-        self.process = self.spawn()
-
-    def spawn(self) -> subprocess.Popen[bytes]:
-        return clusters.spawn(self.command, self.log, self.variables, self.log.parent)
-
-    def is_running(self) -> bool:
-        return self.process.poll() is None
-
-    def restart_if_exited(self) -> None:
-        if not self.is_running():
-            self.process = self.spawn()
-
-    def wait_until(self, what: str, seconds: float, check: Callable[[], bool]) -> None:
-        """Fails at once if the program exits first."""
-        checks.wait_until(what, seconds, lambda: check() or not self.is_running())
-        if not self.is_running() and not check():
-            raise checks.Failed(f"{what}: it has exited with code {self.process.returncode}")
-
-    def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
-        self.process.send_signal(how)
-        self.process.wait(WAIT_SECONDS_MAX)
-
-    def log_tail(self) -> str:
-        return clusters.log_tail(self.log)

@@ -1,4 +1,4 @@
-"""Runs one node in native mode or in etcd mode, with a disk, a machine and a memory limit of its own.
+"""Gives a node in native mode or in etcd mode a disk, a machine and a memory limit of its own, on which a test can inject faults.
 
 Ports are fixed and disks are mounted, so the caller needs private namespaces for its network and its mounts.
 """
@@ -21,6 +21,7 @@ import programs
 from disks import Disk
 from endpoint import Endpoint, Headers
 from networks import Network
+from nodes import Node
 
 HTTP_PORT = 11000
 RAFT_PORT = 12000
@@ -73,13 +74,15 @@ def b64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-class SiteNode(abc.ABC):
+class SiteNode(Node, abc.ABC):
     # A removed member exits with this code.
     removed_exit_code: int
 
     def __init__(self, site: Site, name: str, number: int) -> None:
+        # Each start builds the command from the flags of that time.
+        super().__init__([], site.folder / f"{name}.log")
+        self.log.touch()
         self.site = site
-        self.name = name
         self.host = f"{name}.test" if site.network else "localhost"
         self.machine = site.network.plug_in(self.host) if site.network else None
         shift = 0 if site.network else number
@@ -99,11 +102,8 @@ class SiteNode(abc.ABC):
             self.memory_prefix = cgroups.limit_memory(site.memory_group / f"{site.folder.name}-{name}", site.memory_mib)
         elif site.memory_mib:
             self.settings["VAULTDB_MEMORY_BYTES_MAX"] = f"{site.memory_mib}MiB"
-        # The server is None while the test has the node stopped.
-        self.server: programs.Server | None = None
-        self.log = site.folder / f"{name}.log"
-        self.log.touch()
-        self.log_start = 0
+        # This is False while the test has the node stopped. It stays True if the node exits by itself.
+        self.is_switched_on = False
 
     # What the modes do differently.
 
@@ -132,7 +132,7 @@ class SiteNode(abc.ABC):
         """The identity, the log and the store are in this folder."""
         return self.data
 
-    def variables(self) -> dict[str, str]:
+    def all_settings(self) -> dict[str, str]:
         return self.settings
 
     # The process.
@@ -141,45 +141,40 @@ class SiteNode(abc.ABC):
     def ip(self) -> str:
         return self.machine.address if self.machine else "127.0.0.1"
 
-    def command(self, *arguments: object) -> list[str]:
+    def command_line(self, *arguments: object) -> list[str]:
         on_machine = self.machine.prefix if self.machine else []
         command = [*on_machine, *self.memory_prefix, self.binary, *map(str, arguments)]
-        # A server gets no PATH.
+        # A node gets no PATH.
         command[0] = shutil.which(command[0]) or command[0]
         return command
 
     def run(self, *arguments: object) -> subprocess.CompletedProcess[str]:
         """Runs a command of vaultdb with the machine, the memory limit and the settings of the node."""
         environment = programs.environment(self.site.folder) | self.settings
-        return programs.run(*self.command(*arguments), timeout=COMMAND_SECONDS_MAX, env=environment)
+        return programs.run(*self.command_line(*arguments), timeout=COMMAND_SECONDS_MAX, env=environment)
 
-    def start(self, flags: Sequence[str] | None = None) -> None:
-        """Without `flags`, the node gets its usual ones."""
-        self.log_start = self.log.stat().st_size
-        arguments = self.arguments(self.usual_flags if flags is None else flags)
-        self.server = programs.Server(self.command(*arguments), self.log, self.variables())
+    def switch_on(self, flags: Sequence[str] | None = None) -> None:
+        """Without `flags`, the node gets its usual ones. If it exits by itself, `start` repeats this start."""
+        self.command = self.command_line(*self.arguments(self.usual_flags if flags is None else flags))
+        self.variables = dict(self.all_settings())
+        self.start()
+        self.is_switched_on = True
 
-    def restart(self) -> None:
-        """Repeats the last start of a node that has exited by itself."""
-        assert self.server, f"{self.name} was stopped"
-        self.log_start = self.log.stat().st_size
-        self.server.restart_if_exited()
-
-    def stop(self, is_clean: bool = False) -> bool:
+    def switch_off(self, is_clean: bool = False) -> bool:
         """Returns whether the node has flushed its data. With a hung disk, it cannot."""
-        server = self.server
-        if not server:
+        if not self.is_switched_on:
             return False
-        # Another thread must not take the exit for one of the node's own.
-        self.server = None
-        server.kill(signal.SIGTERM if is_clean and not self.disk.is_hung else signal.SIGKILL)
-        return server.process.returncode == 0
+        # This comes first, so that another thread does not take the exit for one of the node's own.
+        self.is_switched_on = False
+        self.kill(signal.SIGTERM if is_clean and not self.disk.is_hung else signal.SIGKILL)
+        return self.exit_code() == 0
 
-    def exit_code(self) -> int | None:
+    def own_exit_code(self) -> int | None:
         """Returns None unless the node has exited by itself."""
-        server = self.server
-        code = server.process.poll() if server else None
-        return code if server is self.server else None
+        process = self.process
+        code = self.exit_code()
+        # Another thread may have switched the node off, and on again, in the meantime.
+        return code if self.is_switched_on and process is self.process else None
 
     def wipe(self) -> None:
         shutil.rmtree(self.data, ignore_errors=True)
@@ -187,10 +182,6 @@ class SiteNode(abc.ABC):
     def move_to_new_machine(self) -> None:
         assert self.site.network, "the nodes share one machine"
         self.machine = self.site.network.plug_in(self.host)
-
-    def output(self) -> str:
-        """Returns what the latest process has printed."""
-        return self.log.read_bytes()[self.log_start:].decode(errors="replace")
 
     # Requests. With a `cluster_id`, a node of another cluster refuses them.
 
@@ -325,7 +316,7 @@ class EtcdNode(SiteNode):
     def files(self) -> Path:
         return self.data / "member/vaultdb"
 
-    def variables(self) -> dict[str, str]:
+    def all_settings(self) -> dict[str, str]:
         http = {"VAULTDB_HADDR": f"{self.ip}:{self.http_port}", "VAULTDB_ADVERTISE_HADDR": self.address}
         return self.settings | http if self.site.has_http else self.settings
 

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import signal
 import ssl
 import subprocess
 from pathlib import Path
@@ -11,6 +12,7 @@ import checks
 import clusters
 import pages
 from endpoint import Endpoint
+from nodes import Node
 
 DOCS = Path(__file__).parents[2] / "docs"
 SECONDS_MAX = 60
@@ -37,8 +39,7 @@ class Deployment:
         # The variables that make each client trust the certificates.
         self.trust = self._make_certificates() if has_tls else {}
         for route, command in {"nginx": self._nginx(), "haproxy": self._haproxy()}.items():
-            process = stack.enter_context(clusters.spawn(command, directory / f"{route}.log", None, directory))
-            stack.callback(process.kill)
+            stack.enter_context(Node(command, directory / f"{route}.log", env=os.environ))
         self.wait_ready()
 
     def url(self, route):
@@ -55,9 +56,9 @@ class Deployment:
     @contextlib.contextmanager
     def stopped(self, *nodes):
         for node in nodes:
-            self.cluster.processes[node].terminate()
+            self.cluster.nodes[node].send_signal(signal.SIGTERM)
         for node in nodes:
-            self.cluster.processes[node].wait(SECONDS_MAX)
+            self.cluster.nodes[node].wait_exit(SECONDS_MAX)
         yield
         for node in nodes:
             self.cluster.restart(node)

@@ -15,12 +15,12 @@ EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
 
 def urls(cluster):
-    return ",".join(servers.url(cluster, node) for node in range(cluster.nodes))
+    return ",".join(servers.url(cluster, node) for node in range(cluster.size))
 
 
 def follow(standby, *arguments, code=0, **options):
     """What `vaultdb follow` prints."""
-    endpoints = ",".join(map(standby.endpoint, range(standby.nodes)))
+    endpoints = ",".join(map(standby.endpoint, range(standby.size)))
     done = servers.run(servers.VAULTDB, "follow", *arguments, "--endpoints", endpoints, **options)
     assert done.returncode == code, f"{done.stdout}{done.stderr}{standby.log_tails()}"
     return done.stdout + done.stderr
@@ -43,11 +43,6 @@ def wait_for(standby, what, condition, node=0):
 
 def wait_for_revision(standby, revision, node=0):
     wait_for(standby, f"revision {revision}", lambda status: status["phase"] == "following" and status["revision"] >= revision, node)
-
-
-def kill(cluster, node=0):
-    cluster.processes[node].kill()
-    cluster.processes[node].wait()
 
 
 def restart(cluster, node=0):
@@ -92,7 +87,7 @@ def read(cluster, node=0, **fields):
 def assert_equal(source, standby):
     """Linearizable reads need no wait."""
     expected = read(source)
-    for node in range(standby.nodes):
+    for node in range(standby.size):
         assert read(standby, node) == expected
 
 

@@ -19,6 +19,7 @@ import checks
 import command_lines
 import programs
 from endpoint import Endpoint
+from nodes import Node
 
 import servers
 
@@ -43,7 +44,7 @@ def b64(text: str) -> str:
 class Launcher:
     def __init__(self, home: pathlib.Path) -> None:
         self.home, self.scheme = home, "http"
-        self.running: dict[int, programs.Server] = {}
+        self.running: dict[int, Node] = {}
         self.variables = {"VAULTDB_BALLAST_BYTES": "1MiB"}
         self.has_http = False
         self.binary = home / "etcd"
@@ -74,9 +75,8 @@ class Launcher:
         return [*own, f"--listen-metrics-urls=http://{self.host(number)}:{METRICS}", *tls]
 
     def spawn(self, number: int, command: list[str], **variables: str) -> None:
-        (self.home / f"m{number}.log").write_text("")
         variables |= {"VAULTDB_HADDR": f"{self.host(number)}:{HTTP}"} if self.has_http else {}
-        self.running[number] = programs.Server(command, self.home / f"m{number}.log", self.variables | variables)
+        self.running[number] = Node(command, self.home / f"m{number}.log", self.variables | variables).start()
 
     def start(self, number: int, *flags: str, binary: str = "") -> None:
         self.spawn(number, [binary or str(self.binary), *self.flags(number), *flags])
@@ -131,10 +131,11 @@ class Launcher:
         return answers[-1]
 
     def log(self, number: int) -> str:
-        return (self.home / f"m{number}.log").read_text()
+        """Returns what the member has printed since its latest start."""
+        return self.running[number].output()
 
     def wait_for_line(self, number: int, text: str) -> None:
-        self.running[number].wait_until(f"m{number} logs {text!r}", servers.WAIT_SECONDS_MAX, lambda: text in self.log(number))
+        self.running[number].wait_for_output(text, servers.WAIT_SECONDS_MAX)
 
     def wait_ready(self, *numbers: int) -> None:
         for number in numbers:
@@ -152,7 +153,7 @@ class Launcher:
             self.running[number].kill(signal.SIGTERM)
 
     def exit_code(self, number: int) -> int:
-        return self.running[number].process.wait(servers.WAIT_SECONDS_MAX)
+        return self.running[number].wait_exit(servers.WAIT_SECONDS_MAX)
 
     def refusal(self, number: int, *flags: str, binary: str = "") -> str:
         self.start(number, *flags, binary=binary)
@@ -226,7 +227,7 @@ class Launcher:
         return f"{self.members(asked)[self.url(number, PEER)]['ID']:x}"
 
     def listening(self, number: int) -> set[str]:
-        process = pathlib.Path(f"/proc/{self.running[number].process.pid}")
+        process = pathlib.Path(f"/proc/{self.running[number].pid}")
         sockets = set()
         for descriptor in (process / "fd").iterdir():
             with contextlib.suppress(FileNotFoundError):

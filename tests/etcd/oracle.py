@@ -96,9 +96,8 @@ class Oracle(contextlib.ExitStack):
     def crash(self):
         """Only VaultDB is killed: its answers must not change."""
         self.sessions.pop().close()
-        self.subject.processes[0].kill()
-        self.subject.processes[0].wait()
-        self.subject.processes[0] = self.subject.spawn(0)
+        self.subject.kill(0)
+        self.subject.restart(0)
         self.subject.wait_leader()
         self.sessions.append(Session(self.subject))
         # A serializable read may be stale until the log is applied again.

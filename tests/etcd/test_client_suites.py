@@ -69,7 +69,7 @@ def test_suite_passes(package, tmp_path):
             PATH=f"{servers.ETCD_RELEASE}:{os.environ['PATH']}", PYTHONPATH=os.path.dirname(__file__),
             PYTHON_ETCD_HTTP_URL=url, TEST_ETCD_HTTP_URL=url, TEST_ETCD_VERSION="v3.5", TEST_LEFT_OUT=" ".join(left_out),
             TOOZ_TEST_URL=f"etcd3+{url}?api_version=v3", TOOZ_TEST_HTTP_URL=url, TOOZ_TEST_ETCD_PORT=url.rpartition(":")[2],
-            TEST_OTHER_NODES=" ".join(str(each.pid) for node, each in enumerate(cluster.processes) if node != leader),
+            TEST_OTHER_NODES=" ".join(str(each.pid) for node, each in enumerate(cluster.nodes) if node != leader),
             # The generated code of etcd3 is too old for the default one.
             PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python",
         )

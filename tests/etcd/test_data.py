@@ -4,6 +4,7 @@ import json
 import pathlib
 import random
 import shutil
+import signal
 import subprocess
 from typing import Any
 
@@ -61,7 +62,7 @@ def restore(source: pathlib.Path, target: pathlib.Path, *flags: str) -> subproce
 
 
 def restore_vaultdb(node: clusters.Cluster, source: pathlib.Path, *flags: str) -> str:
-    following.kill(node)
+    node.kill(0)
     shutil.rmtree(data(node))
     done = restore(source, data(node), "-haddr", node.endpoint(0), "-raddr", f"localhost:{node.peer_port}", *flags)
     assert done.returncode == 0, done.stderr
@@ -70,7 +71,7 @@ def restore_vaultdb(node: clusters.Cluster, source: pathlib.Path, *flags: str) -
 
 
 def restore_etcd(etcd: clusters.Cluster, file: pathlib.Path, *flags: str) -> None:
-    following.kill(etcd)
+    etcd.kill(0)
     shutil.rmtree(data(etcd))
     peer = f"http://127.0.0.1:{etcd.peer_port}"
     member = ["--name", "node0", "--initial-cluster", f"node0={peer}", "--initial-advertise-peer-urls", peer]
@@ -78,8 +79,7 @@ def restore_etcd(etcd: clusters.Cluster, file: pathlib.Path, *flags: str) -> Non
 
 
 def stop(etcd: clusters.Cluster) -> None:
-    etcd.processes[0].terminate()
-    etcd.processes[0].wait(servers.WAIT_SECONDS_MAX)
+    etcd.nodes[0].kill(signal.SIGTERM, servers.WAIT_SECONDS_MAX)
 
 
 def test_keys_and_leases_move_in_and_back(etcd: clusters.Cluster, vaultdb: clusters.Cluster, tmp_path: pathlib.Path) -> None:
@@ -149,7 +149,7 @@ def test_a_data_directory_is_used_only_if_its_database_has_everything(vaultdb: c
         following.put(etcd, b"a", b"1")
         expected = following.read(etcd)
         assert "still running" in restore(data(etcd), tmp_path / "new").stderr
-        following.kill(etcd)
+        etcd.kill(0)
         assert "may change data" in restore(data(etcd), tmp_path / "new").stderr
         following.restart(etcd)
         stop(etcd)

@@ -79,8 +79,8 @@ def test_leader_moves(etcdctl, monkeypatch):
         monkeypatch.delenv(name)
     timeouts = [f"--{name}-timeout={servers.WAIT_SECONDS_MAX}s" for name in ("dial", "command")]
     with servers.vaultdb(nodes=3) as cluster:
-        target = (cluster.wait_leader() + 1) % cluster.nodes
-        endpoints = ",".join(map(cluster.etcd_endpoint, range(cluster.nodes)))
+        target = (cluster.wait_leader() + 1) % cluster.size
+        endpoints = ",".join(map(cluster.etcd_endpoint, range(cluster.size)))
         servers.output(etcdctl, *timeouts, "--endpoints", endpoints, "move-leader", f"{int(servers.member_id(cluster, target)):x}")
         assert cluster.wait_leader() == target
 

@@ -93,7 +93,7 @@ def test_writes_are_refused_with_the_address_of_the_source(etcd, standby):
 
 def test_only_linearizable_reads_need_the_source(etcd, standby):
     expected = read(etcd)
-    following.kill(etcd)
+    etcd.kill(0)
     code, text = failure(call, standby, "Range", rpc.RangeRequest(key=b"a"))
     assert code == grpc.StatusCode.UNAVAILABLE and "serializable" in text
     assert read(standby, serializable=True) == expected
@@ -107,7 +107,7 @@ def test_only_linearizable_reads_need_the_source(etcd, standby):
 
 
 def test_compaction_past_the_position_causes_a_new_copy(etcd, standby):
-    following.kill(standby)
+    standby.kill(0)
     grant(etcd, 7, 600)
     put(etcd, b"a", b"2", lease=7)
     put(etcd, b"d")
@@ -123,7 +123,7 @@ def test_compaction_past_the_position_causes_a_new_copy(etcd, standby):
 
 
 def test_a_delete_at_the_compaction_revision_is_not_lost(etcd, standby):
-    following.kill(standby)
+    standby.kill(0)
     call(etcd, "Compact", rpc.CompactionRequest(revision=delete(etcd, b"b"), physical=True))
     following.restart(standby)
     assert_equal(etcd, standby)
@@ -143,12 +143,12 @@ def test_a_member_that_falls_silent_is_left(outage, vaultdb):
         following.patiently(put, etcd, b"a")
         follow(vaultdb, "start", "--from", following.urls(etcd))
         if outage == "frozen":
-            etcd.processes[0].send_signal(signal.SIGSTOP)
+            etcd.nodes[0].send_signal(signal.SIGSTOP)
         else:
             for node in (1, 2):
-                following.kill(etcd, node)
+                etcd.kill(node)
             following.wait_for(vaultdb, "the standby notices", lambda status: status["problem"])
-            etcd.processes[0].send_signal(signal.SIGSTOP)
+            etcd.nodes[0].send_signal(signal.SIGSTOP)
             for node in (1, 2):
                 etcd.restart(node)
         revision = following.patiently(call, etcd, "Put", rpc.PutRequest(key=b"b"), 1).header.revision
@@ -207,7 +207,7 @@ def test_a_source_that_was_restored_halts_following(etcd, standby, tmp_path, tok
     put(etcd, b"lost")
     expected = read(standby)
     for cluster in (standby, etcd):
-        following.kill(cluster)
+        cluster.kill(0)
     data, peer = pathlib.Path(etcd.directory, "node0"), f"http://127.0.0.1:{etcd.peer_port}"
     shutil.rmtree(data)
     flags = f"--name node0 --initial-cluster node0={peer} --initial-advertise-peer-urls {peer} --initial-cluster-token {token}"
@@ -292,7 +292,7 @@ def test_credentials_are_checked_and_never_shown(vaultdb, tmp_path):
         shown += servers.output("curl", "--fail", "--noproxy", "*", *(vaultdb.url(0, path) for path in ("/metrics", "/v1/events")))
         servers.output(servers.VAULTDB, "backup", "save", tmp_path / "backup", "--from", vaultdb.endpoint(0))
         assert "compared 2 keys, renewed 1 lease" in follow(vaultdb, *PROMOTE)
-    for file in (tmp_path / "backup", vaultdb.log(0), f"/proc/{vaultdb.processes[0].pid}/cmdline"):
+    for file in (tmp_path / "backup", vaultdb.log(0), f"/proc/{vaultdb.nodes[0].pid}/cmdline"):
         shown += pathlib.Path(file).read_text(errors="replace")
     assert PASSWORD not in shown and pathlib.Path(ours.file("client.key")).read_text().splitlines()[5] not in shown
 

@@ -66,7 +66,7 @@ def test_clients_of_a_vaultdb_work_unchanged_and_revocations_arrive(tmp_path):
         fails(as_root(standby, "role", "add", "x"), "change them there")
 
         # The standby remembers which tokens it has taken.
-        following.kill(standby)
+        standby.kill(0)
         following.restart(standby)
         source.as_admin("token", "revoke", "early")
         checks.wait_until("the revocation", servers.WAIT_SECONDS_MAX, lambda: "early" not in standby.as_admin("token", "list") or None)

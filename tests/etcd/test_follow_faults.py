@@ -132,7 +132,7 @@ def victims(cluster, who):
 def play_round(load, killed):
     load.advance()
     for cluster, node in killed:
-        following.kill(cluster, node)
+        cluster.kill(node)
     load.advance()
     if len(killed) < NODES:
         goal = load.written
@@ -170,7 +170,7 @@ def delete_in_bulk(etcd, standby, revision):
     following.wait_for_revision(standby, filled, leader)
     deleted = following.call(etcd, "DeleteRange", rpc.DeleteRangeRequest(key=b"bulk/", range_end=b"bulk0"))
     assert deleted.deleted == len(BULK_KEYS)
-    following.kill(standby, leader)
+    standby.kill(leader)
     following.restart(standby, leader)
     return following.patiently(following.events, etcd, revision + 1, deleted.header.revision)
 

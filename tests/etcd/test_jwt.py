@@ -5,6 +5,7 @@ import contextlib
 import hmac
 import json
 import pathlib
+import signal
 import ssl
 import sys
 import time
@@ -222,7 +223,7 @@ class Native:
         return status
 
     def log(self):
-        return pathlib.Path(self.cluster.log(0)).read_text()
+        return self.cluster.log(0).read_text()
 
     def wait_for_health(self, is_expected: Callable[[str], bool]) -> None:
         """`is_expected` gets the health as JSON."""
@@ -299,8 +300,7 @@ def test_a_bad_file_locks_out_only_the_tokens_of_its_issuer(two_issuers: tuple[N
     native.wait_for_health(lambda health: f"{native.file}: it is empty; keeping the previous keys" in health)
     assert [native.status(token) for token in tokens] == [200, 403]
 
-    native.cluster.processes[0].terminate()
-    native.cluster.processes[0].wait(servers.WAIT_SECONDS_MAX)
+    native.cluster.nodes[0].kill(signal.SIGTERM, servers.WAIT_SECONDS_MAX)
     native.cluster.restart(0)
     native.wait_for_health(lambda health: f"{native.file}: it is empty; refusing" in health)
     checks.wait_until("the node is ready", servers.WAIT_SECONDS_MAX, lambda: native.http.request("GET", "/readyz")[0] == 200)

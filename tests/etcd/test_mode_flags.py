@@ -189,6 +189,6 @@ def test_the_metrics_describe_the_process_and_the_member(site: Launcher) -> None
     # The kernel gives the time of its boot in whole seconds.
     assert before - 2 <= float(metrics["process_start_time_seconds"]) <= time.time()
     assert float(metrics["process_cpu_seconds_total"]) > 0
-    assert int(metrics["process_max_fds"]) == resource.prlimit(site.running[0].process.pid, resource.RLIMIT_NOFILE)[0]
+    assert int(metrics["process_max_fds"]) == resource.prlimit(site.running[0].pid, resource.RLIMIT_NOFILE)[0]
     assert metrics[f'etcd_server_id{{server_id="{site.id_of(0, 0)}"}}'] == "1"
     assert '"storage":"3.5.0"' in site.request(0, "/version")[1]

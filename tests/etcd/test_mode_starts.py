@@ -115,7 +115,7 @@ def test_an_empty_first_member_that_has_founded_a_cluster_takes_part_in_the_take
     site.start_all([1, 2])
     site.insist(0, "put other 1")
     assert_everywhere(site, "1")
-    assert pathlib.Path(f"/proc/{site.running[0].process.pid}/comm").read_text() == "etcd\n"
+    assert pathlib.Path(f"/proc/{site.running[0].pid}/comm").read_text() == "etcd\n"
 
 
 def test_data_of_different_origins_wait_until_all_members_have_one_snapshot(site: Launcher) -> None:

@@ -114,9 +114,8 @@ def test_one_database_is_writable_through_failures(cluster, writers):
 
     with stays_writable(second, writers):
         killed = lead_from_the_node_of(second, cluster)
-        cluster.processes[killed].kill()
-        cluster.processes[killed].wait()
-    cluster.processes[killed] = cluster.spawn(killed)
+        cluster.kill(killed)
+    cluster.restart(killed)
 
     with stays_writable(second, writers):
         cut = lead_from_the_node_of(second, cluster)

@@ -282,7 +282,7 @@ def test_an_unfit_disk_is_reported(one, mount, title, reason):
 
 
 def test_an_interrupted_rehearsal_leaves_nothing(one):
-    one.running[0].process.send_signal(signal.SIGSTOP)
+    one.running[0].send_signal(signal.SIGSTOP)
     command = [one.binary, "--dry-run", "--scratch-dir=.", *one.flags(0)]
     with subprocess.Popen(command, cwd=one.home, stderr=subprocess.PIPE, text=True) as rehearsal:
         assert "downloading" in rehearsal.stderr.readline() and any(one.home.glob("vaultdb-dry-run.*"))

@@ -165,7 +165,7 @@ class Cell:
     def kill(self, nodes: list[SiteNode]) -> None:
         # No node gets to notice the end of another.
         for node in nodes:
-            node.server.process.send_signal(signal.SIGSTOP)
+            node.send_signal(signal.SIGSTOP)
         for node in nodes:
             self.supervisor.stop(node)
 

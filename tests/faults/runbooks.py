@@ -236,9 +236,9 @@ class Operator:
         node.usual_flags = [flag for flag in node.usual_flags if flag != FORCE]
         flags = [*node.bootstrap_flags(self.all), EXISTING]
         if self.chooses("forgets to add it"):
-            node.start(flags)
-            assert advice.says_it_is_not_listed(node, node.server.process.wait(self.supervisor.wait_seconds_max))
-            node.stop()
+            node.switch_on(flags)
+            assert advice.says_it_is_not_listed(node, node.wait_exit(self.supervisor.wait_seconds_max))
+            node.switch_off()
 
         def is_added() -> bool:
             self.etcdctl(asked, "member", "add", node.name, f"--peer-urls={peer_url(node)}", f"--learner={self.is_kubeadm}")
@@ -272,7 +272,7 @@ class Operator:
 
     def wait_for_line(self, node: EtcdNode, text: str) -> None:
         """Fails if the node exits first."""
-        node.server.wait_until(f"{node.name} logs {text!r}", self.supervisor.wait_seconds_max, lambda: text in node.output())
+        node.wait_for_output(text, self.supervisor.wait_seconds_max)
 
     def wait_for_advice(self, node: EtcdNode, text: str) -> str:
         """Returns the response of /readyz. The log must say the same."""

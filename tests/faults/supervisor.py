@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-import clusters
 from checks import Failed
 from name_server import NameServer
 from networks import Network
+from nodes import log_tail
 from sites import Site, SiteNode
 
 POLL_SECONDS = 0.1
@@ -62,21 +62,21 @@ class Supervisor:
     def start(self, node: SiteNode, flags: list[str] | None = None) -> None:
         self.note(f"start {node.name} {' '.join(node.usual_flags if flags is None else flags)}")
         self.exited_at.pop(node.name, None)
-        node.start(flags)
+        node.switch_on(flags)
 
     def stop(self, node: SiteNode, is_clean: bool = False) -> bool:
         """Returns whether the node has flushed its data."""
         self.has_exited(node)
-        if node.server:
+        if node.is_switched_on:
             self.note(f"{'stop' if is_clean else 'kill'} {node.name}")
-        return node.stop(is_clean)
+        return node.switch_off(is_clean)
 
     def announce(self, node: SiteNode, through: SiteNode, is_learner: bool = False) -> None:
         self.wait(f"{node.name} may join", lambda: node.announce(through, is_learner))
 
     def has_exited(self, node: SiteNode) -> bool:
         """Judges an exit when it first sees it."""
-        code = node.exit_code()
+        code = node.own_exit_code()
         if code is not None and node.name not in self.exited_at:
             self.note(f"{node.name} exits with {code}: {node.output().strip().splitlines()[-1:]}")
             # The test sends no signal to a node that it has not stopped. The kernel does if the node exceeds its memory.
@@ -94,7 +94,7 @@ class Supervisor:
                 raise Failed(f"{node.name} has exited {RESTARTS_MAX} times")
             self.restarts[node.name] += 1
             del self.exited_at[node.name]
-            node.restart()
+            node.start()
 
     def attempts(self) -> Iterator[None]:
         """Paces a loop and supervises the nodes meanwhile. The loop ends when its time is up."""
@@ -134,4 +134,4 @@ class Supervisor:
         for node in self.nodes:
             status, text = node.readiness()
             lines.append(f"{node.name}: {self.view(node)}; /readyz: {status} {text.strip()[:600]}")
-        return "\n".join([*lines, *map(clusters.log_tail, sorted(self.site.folder.glob("*.log")))])
+        return "\n".join([*lines, *map(log_tail, sorted(self.site.folder.glob("*.log")))])

@@ -36,8 +36,8 @@ def outage(end):
 
 
 def paused(store, node):
-    store.processes[node].send_signal(signal.SIGSTOP)
-    return outage(lambda: store.processes[node].send_signal(signal.SIGCONT))
+    store.nodes[node].send_signal(signal.SIGSTOP)
+    return outage(lambda: store.nodes[node].send_signal(signal.SIGCONT))
 
 
 def cut_off(store, node):

@@ -14,6 +14,7 @@ import pages
 import programs
 import pytest
 import yaml
+from nodes import Node
 
 import objects
 import paths
@@ -233,7 +234,7 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
     variables |= {"AWS_ENDPOINT_URL": closed_endpoint, "AWS_REGION": "test", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"}
     # The names of the peers exist only in Kubernetes. Without them, the node forms a cluster of its own.
     flags = [pages.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap", "--restore"))]
-    node = programs.Server([paths.VAULTDB, *flags], tmp_path / "node.log", variables)
+    node = Node([paths.VAULTDB, *flags], tmp_path / "node.log", variables).start()
     try:
         def writes():
             assert node.is_running(), node.log_tail()

@@ -5,6 +5,7 @@ import socket
 import programs
 import pytest
 from control_plane import ADDRESS
+from nodes import Node
 
 import paths
 
@@ -21,7 +22,7 @@ def test_a_member_calls_its_peers_from_the_address_that_it_advertises(tmp_path, 
         peer.settimeout(programs.WAIT_SECONDS_MAX)
         own = f"http://{advertised}:2380"
         flags = [f"--initial-advertise-peer-urls={own}", f"--initial-cluster=default={own},peer=http://127.0.0.1:{peer.getsockname()[1]}"]
-        member = programs.Server([paths.VAULTDB, "etcd", flag, *flags], tmp_path / "member.log")
+        member = Node([paths.VAULTDB, "etcd", flag, *flags], tmp_path / "member.log").start()
         try:
             connection, (caller, _) = peer.accept()
             connection.close()

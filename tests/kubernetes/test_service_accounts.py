@@ -10,6 +10,7 @@ import pages
 import programs
 import pytest
 import yaml
+from nodes import Node
 
 import paths
 
@@ -77,7 +78,7 @@ def test_a_program_reads_only_its_prefix_and_outlasts_its_token_and_the_signing_
     starts.touch()
     _, *arguments, _ = (word.replace("/run/vaultdb", str(tmp_path)) for word in pod["containers"][0]["command"])
     script = ["/bin/sh", "-c", "echo $COLOR$PASSWORD >> starts; exec /bin/sleep 3600"]
-    program = programs.Server([paths.VAULTDB, *arguments, *script], tmp_path / "program.log", client)
+    program = Node([paths.VAULTDB, *arguments, *script], tmp_path / "program.log", client).start()
     try:
         wait_for_starts("red")
         renew()

@@ -4,6 +4,7 @@ replaces all disks."""
 import contextlib
 import os
 import shutil
+import signal
 
 import certified
 import clusters
@@ -22,12 +23,12 @@ HTTP_PORT = 13000
 
 
 class InEtcdsPlace(certified.Etcd):
-    def spawn(self, node):
-        if self.binary == paths.ETCD:
-            return super().spawn(node)
-        variables = {"VAULTDB_HADDR": self.address(node, HTTP_PORT), "VAULTDB_BACKUP_TO": f"{self.directory}/archive"}
-        command = [*self.hosts.enter(node), self.binary, "etcd", *self.flags(node)]
-        return clusters.spawn(command, self.log(node), self.environment | variables)
+    def flags(self, node):
+        return super().flags(node) if self.binary == paths.ETCD else ["etcd", *super().flags(node)]
+
+    def variables(self, node):
+        """etcd itself ignores these."""
+        return {"VAULTDB_HADDR": self.address(node, HTTP_PORT), "VAULTDB_BACKUP_TO": f"{self.directory}/archive"}
 
 
 @pytest.fixture
@@ -83,11 +84,11 @@ def test_deleted_objects_return_and_so_does_a_cluster_that_has_lost_all_disks(st
     assert contents(plane) == saved
 
     wait_archived(store, int(plane.api.get(MAPS)["metadata"]["resourceVersion"]))
-    for node in range(store.nodes):
+    for node in range(store.size):
         store.kill(node)
         shutil.rmtree(f"{store.directory}/node{node}")
     store.environment["VAULTDB_RESTORE_FROM"] = f"{store.directory}/archive"
-    for node in range(store.nodes):
+    for node in range(store.size):
         store.restart(node)
     programs.wait_until("the restored cluster", store.formed)
     plane.start_api_server()
@@ -149,11 +150,10 @@ def test_a_deleted_namespace_returns_from_a_snapshot_of_etcd(network, certificat
             f"--key={file('client.key')}", "snapshot", "save", tmp_path / "snapshot.db",
         )
         plane.close()
-        for process in store.processes:
-            process.terminate()
-            process.wait()
+        for node in store.nodes:
+            node.kill(signal.SIGTERM)
         store.binary = paths.VAULTDB
-        for node in range(store.nodes):
+        for node in range(store.size):
             store.restart(node)
         programs.wait_until("VaultDB has taken over", store.formed)
         plane.start_api_server()

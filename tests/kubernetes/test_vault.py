@@ -8,6 +8,7 @@ import certified
 import clusters
 import programs
 import pytest
+from nodes import Node
 
 import faults
 import paths
@@ -17,7 +18,7 @@ FIRST_PORT = 8200
 LOCK_TIMEOUT = "5s"
 
 
-class Vault(programs.Server):
+class Vault(Node):
     def __init__(self, number, directory, storage):
         self.url = f"http://127.0.0.1:{FIRST_PORT + 10 * number}"
         config = directory / f"vault{number}.json"
@@ -58,8 +59,7 @@ def instances(store, tmp_path):
     with contextlib.ExitStack() as running:
         started = []
         for number in range(2):
-            started.append(Vault(number, tmp_path, storage))
-            running.callback(started[-1].kill)
+            started.append(running.enter_context(Vault(number, tmp_path, storage)))
         yield started
         print(*(instance.log_tail() for instance in started), sep="\n")
 

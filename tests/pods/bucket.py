@@ -7,6 +7,7 @@ from pathlib import Path
 
 import programs
 from endpoint import Endpoint
+from nodes import Node
 
 import paths
 
@@ -25,7 +26,7 @@ def serve(address: str, directory: Path) -> Iterator[dict[str, str]]:
     with contextlib.ExitStack() as stack:
         for line in (store, gateway):
             command = [paths.SEAWEEDFS / "weed", "-logtostderr", *line.split()]
-            stack.callback(programs.Server(command, directory / "weed.log").kill)
+            stack.enter_context(Node(command, directory / "weed.log"))
         programs.wait_until("the bucket is created", lambda: 200 <= FILER.request("POST", "/buckets/bucket/")[0] < 300)
         yield {
             "AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET_KEY, "AWS_REGION": "us-east-1",

@@ -8,9 +8,9 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-import clusters
 import programs
 from cgroups import own_cgroups, remove_cgroup
+from nodes import Node, log_tail
 
 import images
 import paths
@@ -44,7 +44,7 @@ class Machine:
             "PATH": f"{directory}/bin", "TMPDIR": f"{directory}/tmp", "KUBECONFIG": "/etc/kubernetes/admin.conf",
         }
         self.cgroups: list[Path] = []
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.servers: list[Node] = []
         self.init: subprocess.Popen[bytes] | None = None
 
     def boot(self) -> None:
@@ -64,8 +64,8 @@ class Machine:
         """The end of process 1 ends all others, and with them go the mounts and the network."""
         if self.init:
             self.init.communicate(timeout=programs.WAIT_SECONDS_MAX)
-        for process in self.processes:
-            process.wait(programs.WAIT_SECONDS_MAX)
+        for server in self.servers:
+            server.wait_exit(programs.WAIT_SECONDS_MAX)
         programs.wait_until("the cgroups are removed", lambda: all(map(remove_cgroup, self.cgroups)))
         self.network.remove_port(self.number)
 
@@ -139,7 +139,7 @@ class Machine:
 
     def start(self, name: str, *command: Any) -> None:
         """A server that runs as long as the machine."""
-        self.processes.append(clusters.spawn(self.inside(*command), self.directory / f"{name}.log", self.variables))
+        self.servers.append(Node(self.inside(*command), self.directory / f"{name}.log", env=self.variables, cwd=Path.cwd()).start())
 
     def load(self, *loaded: images.Image) -> None:
         for image in loaded:
@@ -155,4 +155,4 @@ class Machine:
         return [image for identity, image, *_ in map(str.split, listed) if identity in running]
 
     def log_tails(self) -> str:
-        return "\n".join(map(clusters.log_tail, sorted([*self.directory.glob("*.log"), *self.directory.glob("var/log/pods/*/*/*.log")])))
+        return "\n".join(map(log_tail, sorted([*self.directory.glob("*.log"), *self.directory.glob("var/log/pods/*/*/*.log")])))

@@ -15,7 +15,7 @@ from watch import Event, Watch
 class ExperimentTest(unittest.TestCase):
     def setUp(self):
         self.watch = Watch([], lambda event: None)
-        cluster = types.SimpleNamespace(broken=None, ports=[1, 2], nodes=2)
+        cluster = types.SimpleNamespace(broken=None, ports=[1, 2], size=2)
         self.experiment = experiment.Experiment(cluster, self.watch, None, Terminal(list, io.StringIO()), "t", 0)
         self.experiment.begin("a fault")
         self.addCleanup(setattr, experiment, "DETECT_SECONDS_MAX", experiment.DETECT_SECONDS_MAX)
@@ -69,7 +69,7 @@ class ExperimentTest(unittest.TestCase):
     def test_the_seed_alone_picks_the_victim_among_all_nodes(self):
         def victim(seed, leader):
             watch = types.SimpleNamespace(leader=lambda: leader)
-            run = experiment.Experiment(types.SimpleNamespace(nodes=5), watch, None, None, "t", seed)
+            run = experiment.Experiment(types.SimpleNamespace(size=5), watch, None, None, "t", seed)
             self.assertNotEqual(run.follower(), leader)
             return run.any_node()
 

@@ -1,12 +1,12 @@
 """Nodes are restarted if they were killed or exited with code 70, and only then."""
 
 import os
-import subprocess
 import tempfile
 import time
 import unittest
 
 import processes
+from nodes import Node
 
 NODE = 3
 WAIT_SECONDS_MAX = 10
@@ -20,19 +20,19 @@ class Stubs(processes.Processes):
         self.spawned = 0
         self.notes = []
         super().__init__("", directory, lambda node, text: self.notes.append(text))
-        for node in range(self.nodes):
+        for node in range(self.size):
             os.makedirs(self.data(node))
-        self.processes = [None] * NODE + [self.spawn(NODE)]
+        self.nodes = [None] * NODE + [self.spawn(NODE)]
 
     def spawn(self, node):
         self.spawned += 1
         self.started_at[node] = time.monotonic()
         command = ["sh", "-c", f"exit {self.codes.pop(0)}"] if self.codes else ["sleep", "60"]
-        return subprocess.Popen(command)
+        return Node(command, self.log(node), env=os.environ).start()
 
     def handle_exit(self):
         """Waits for the node to exit, then does what the thread does."""
-        code = self.processes[NODE].wait(timeout=WAIT_SECONDS_MAX)
+        code = self.nodes[NODE].wait_exit(WAIT_SECONDS_MAX)
         self.on_exit(NODE, code)
 
 
@@ -41,7 +41,7 @@ class RestartTest(unittest.TestCase):
         directory = tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
         stubs = Stubs(directory.name, codes)
-        self.addCleanup(lambda: (stubs.processes[NODE].kill(), stubs.processes[NODE].wait()))
+        self.addCleanup(stubs.kill, NODE)
         return stubs
 
     def test_exit_code_70_restarts_with_growing_delays(self):
@@ -60,7 +60,7 @@ class RestartTest(unittest.TestCase):
 
     def test_a_killed_node_restarts_with_its_data(self):
         stubs = self.stubs()
-        stubs.kill([NODE], 0.0)
+        stubs.kill_for([NODE], 0.0)
         stubs.handle_exit()
         self.assertEqual(stubs.spawned, 2)
         self.assertTrue(os.path.isdir(stubs.data(NODE)))
@@ -68,14 +68,14 @@ class RestartTest(unittest.TestCase):
 
     def test_a_wiped_node_restarts_without_data(self):
         stubs = self.stubs()
-        stubs.kill([NODE], 0.0, wiped=True)
+        stubs.kill_for([NODE], 0.0, wiped=True)
         stubs.handle_exit()
         self.assertEqual(stubs.spawned, 2)
         self.assertFalse(os.path.exists(stubs.data(NODE)))
 
     def test_a_node_does_not_restart_too_early(self):
         stubs = self.stubs()
-        stubs.kill([NODE], 3600.0)
+        stubs.kill_for([NODE], 3600.0)
         stubs.handle_exit()
         self.assertEqual(stubs.spawned, 1)
 

@@ -152,7 +152,7 @@ class Cluster:
         self.joining.add(name)
 
     def look(self) -> None:
-        self.views = {name: view for name, node in self.nodes.items() if node.server and (view := self.supervisor.view(node))}
+        self.views = {name: view for name, node in self.nodes.items() if node.is_switched_on and (view := self.supervisor.view(node))}
         self.leader_name = self.find_leader()
         self.looked_at = time.monotonic()
         for name in self.harm.must_not_found & self.views.keys():

@@ -91,7 +91,7 @@ class Faults:
 
     def stop_and_note_keys(self, node: SiteNode, is_clean: bool) -> None:
         """Only after a clean stop does the state on the disk have all that the node has served."""
-        served = node.items(self.cluster.id, is_stale=True) if node.server and node.name not in self.harm.damaged else None
+        served = node.items(self.cluster.id, is_stale=True) if node.is_switched_on and node.name not in self.harm.damaged else None
         if self.cluster.stop(node, is_clean) and served and node.name not in self.harm.removed:
             self.harm.keys_on_disk[node.name] = set(served)
 

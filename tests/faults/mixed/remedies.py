@@ -138,10 +138,10 @@ class Remedies:
         programs.succeeded(node.run("backup", "save", backup, "--from", node.address))
         reader = NativeNode(self.site, "reader", READER_NUMBER)
         reader.restore(backup)
-        reader.start()
+        reader.switch_on()
         seconds = self.cluster.supervisor.wait_seconds_max
         self.clients.excuse_saved(checks.wait_until("the restored backup serves its keys", seconds, reader.items))
-        reader.stop()
+        reader.switch_off()
         reader.wipe()
         backup.unlink()
 

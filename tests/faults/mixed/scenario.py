@@ -86,7 +86,7 @@ def run_round(cluster: Cluster, plan: Plan, planned: Round) -> set[str]:
         for node in [*cluster.nodes.values(), *cluster.copies]:
             cluster.stop(node)
     for copy in cluster.copies:
-        if not copy.server:
+        if not copy.is_switched_on:
             cluster.supervisor.start(copy, [])
     start_stopped_nodes(cluster, planned, faults.switched_off)
 
@@ -105,7 +105,7 @@ def run_round(cluster: Cluster, plan: Plan, planned: Round) -> set[str]:
 
 def write_if_possible(cluster: Cluster, value_bytes: int) -> None:
     """One attempt is enough to leave the victims of a fault behind the others."""
-    stopped = {name for name, node in cluster.nodes.items() if not node.server}
+    stopped = {name for name, node in cluster.nodes.items() if not node.is_switched_on}
     away = stopped | cluster.harm.unavailable | cluster.harm.removed
     if cluster.has_majority_without(away):
         cluster.clients.write(cluster.nodes[min(cluster.voters - away)], cluster.id, value_bytes)
@@ -114,7 +114,7 @@ def write_if_possible(cluster: Cluster, value_bytes: int) -> None:
 def start_stopped_nodes(cluster: Cluster, planned: Round, staying_off: set[str]) -> None:
     for name, pause_seconds in planned.starts.items():
         node = cluster.nodes[name]
-        if node.server or name in staying_off:
+        if node.is_switched_on or name in staying_off:
             continue
         flags = node.usual_flags
         if node.data.exists():
@@ -131,7 +131,7 @@ def start_stopped_nodes(cluster: Cluster, planned: Round, staying_off: set[str])
 def can_be_called(cluster: Cluster, node: SiteNode) -> bool:
     """Returns whether the cluster lists this node, and has a leader and a majority that no fault will take away."""
     cluster.look()
-    stopped = {name for name, other in cluster.nodes.items() if not other.server}
+    stopped = {name for name, other in cluster.nodes.items() if not other.is_switched_on}
     troubled = stopped | cluster.harm.unavailable | cluster.harm.damaged
     leader = cluster.leader()
     is_led = leader is not None and leader.name not in troubled and cluster.has_majority_without(troubled)
