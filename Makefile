@@ -147,4 +147,4 @@ compose-test: $(BUILD_BINARY) ## Test docker-compose.yml in containers (ARGS=--f
 .PHONY: memory-test
 memory-test: $(BUILD_RELEASE_BINARY) ## Put large loads on nodes in containers with 256 and 512 MiB (ARGS=...)
 	@scripts/install-deps.sh --containers
-	@VAULTDB_BINARY="$(RELEASE_BINARY)" tests/memory_limits/run.sh --full $(ARGS)
+	@VAULTDB_BINARY="$(RELEASE_BINARY)" tests/faults/run.sh memory --full $(ARGS)

@@ -20,7 +20,6 @@
 #   recovery    time to form a cluster, fail over, restart and join, compared with etcd
 #   spread      reads over five nodes that each have a tenth of a processor
 #   soak        memory of five nodes under a long load
-#   clients     one node with clients that are slow, wait or do not read
 #   watchers    10,000 watchers of one key, and writes while 1,000 watchers resume
 #   leases      the cost of keepalives, and writes while 100,000 leases expire at once
 #   profile     where the time of a write goes, by thread and by stage
@@ -124,7 +123,6 @@ summary | writes | reads | compare) suite=(bench/suites/throughput.py --rows "$n
 # copy.py would hide Python's module of that name.
 copy) suite=(bench/suites/copy_keys.py) ;;
 python) suite=(bench/suites/python_client.py) ;;
-clients) suite=(tests/rough_clients/clients.py) ;;
 *) suite=("bench/suites/$name.py") ;;
 esac
 # Python stops the nodes that it started, also when it is interrupted.

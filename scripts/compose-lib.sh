@@ -35,19 +35,6 @@ runs_in_base() {
     fi
 }
 
-# need_memory_limits BINARY: calls the script's function `skip` unless the binary can run in a container with limited memory.
-need_memory_limits() {
-    local reason code=0
-    reason="$(find_engine)" || skip "$reason"
-    [ "$(docker info --format '{{.MemoryLimit}}')" = true ] || skip "the docker engine cannot limit memory"
-    reason="$(runs_in_base "$1")" || code=$?
-    case "$code" in
-    0) ;;
-    1) skip "$reason" ;;
-    *) printf '%s: %s\n' "$(basename "$0" .sh)" "$reason" >&2; exit 1 ;;
-    esac
-}
-
 # write_context BINARY: creates a build context with the finished binary. Only the compile stage differs from a normal build.
 write_context() {
     mkdir -p "$COMPOSE_WORK/context"

@@ -88,8 +88,8 @@ tier_release_check() {
     timed     fuzz             30 scripts/fuzz.sh 30
     timed     etcd-heavy       10 on_release tests/etcd/run.sh -m heavy -n 0
     timed     cost             60 on_release cost_of_processes
-    timed     memory           90 on_release tests/memory_limits/run.sh --full
-    timed     rough-clients    60 on_release rough_clients
+    timed     memory           90 on_release tests/faults/run.sh memory --full
+    timed     rough-clients    60 on_release tests/faults/run.sh rough-clients
 }
 
 # inputs_of NAME: describes what a step of the release check depends on. lib/passed_steps.sh skips the step if that has passed before.
@@ -103,10 +103,8 @@ inputs_of() {
         files=(tests/peer_suites)
         cat "$CACHE/../unstable-golang-go/versions" 2>/dev/null
         ;;
-    runbooks | mixed-* | limits | damage*) files=(tests/faults) ;;
+    runbooks | mixed-* | limits | damage* | memory | rough-clients) files=(tests/faults) ;;
     kubernetes | pods) files=(tests/kubernetes tests/pods tests/releases deploy docs) ;;
-    memory) files=(tests/memory_limits) ;;
-    rough-clients) files=(tests/rough_clients) ;;
     simulator | planted-bugs | fuzz) files=(. ':!docs' ':!*.md') ;;
     *) files=(.) ;;
     esac
@@ -181,11 +179,6 @@ on_release() {
 }
 
 cost_of_processes() { env -u VAULTDB_BINARY scripts/bench.sh cost --vaultdb "$VAULTDB_BINARY"; }
-
-rough_clients() {
-    env -u VAULTDB_BINARY PYTHONPATH=scripts/lib \
-        python3 -B tests/rough_clients/clients.py --vaultdb "$VAULTDB_BINARY" --data "$TEST_TARGET/bench/clients"
-}
 
 demo() {
     if [ "$1" = --compose ]; then reason="$(BINARY="$VAULTDB_BINARY" scripts/demo-stack.sh check)" || skip "$reason"; fi

@@ -11,6 +11,11 @@ class Failed(Exception):
     """A test or a benchmark has no result. The message tells the user why."""
 
 
+def expect(condition: object, text: str) -> None:
+    if not condition:
+        raise Failed(text)
+
+
 def wait_until(what: str, seconds: float, check: Callable[[], Any], poll_seconds: float = POLL_SECONDS) -> Any:
     """Returns the first result of `check` that is neither None nor False."""
     deadline = time.monotonic() + seconds

@@ -1,9 +1,10 @@
-"""Runs one case in the namespaces that main.py has created.
+"""Runs one case, in the namespaces that main.py has created for it.
 
 It prints the outcome, or else the reason of the failure, the steps and the ends of the logs.
 """
 
 import os
+import resource
 import signal
 import sys
 import traceback
@@ -15,25 +16,33 @@ from sites import Site
 from scenarios import SCENARIOS
 from supervisor import Supervisor
 
-CASE_SECONDS_MAX = 600
+
+class GivenUp(BaseException):
+    """The case must end now. This is no `Failed`, because a scenario may catch that and go on with its next step."""
 
 
-def give_up(number: int, _: object) -> None:
-    raise Failed(f"no end within {CASE_SECONDS_MAX} s" if number == signal.SIGALRM else "interrupted")
-
-
-def main(scenario: str, case: str, binary: str, mode: str, folder: str, fault_library: str, memory_group: str) -> int:
-    if os.getpid() != 1:
+def main(name: str, case: str, binary: str, mode: str, folder: str, fault_library: str, memory_group: str, *options: str) -> int:
+    scenario = SCENARIOS[name]
+    if os.getpid() != 1 and not scenario.uses_docker:
         sys.exit("a case changes mounts, so only tests/faults/run.sh may start it")
-    # An exception ends the faults in order. A kill could leave a disk frozen.
+
+    def give_up(number: int, _: object) -> None:
+        raise GivenUp(f"no end within {scenario.case_seconds_max} s" if number == signal.SIGALRM else "interrupted")
+
+    # An exception ends the faults in order. A kill could leave a disk frozen, or a container running.
     for number in (signal.SIGALRM, signal.SIGHUP, signal.SIGTERM):
         signal.signal(number, give_up)
-    signal.alarm(CASE_SECONDS_MAX)
-    supervisor = Supervisor(Site(binary, mode, Path(folder), Path(fault_library), Path(memory_group) if memory_group else None))
+    signal.alarm(scenario.case_seconds_max)
+    if scenario.measures:
+        # These loads open thousands of connections. A node that runs as a process inherits the limit.
+        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    site = Site(binary, mode, Path(folder), Path(fault_library), Path(memory_group) if memory_group else None)
+    supervisor = Supervisor(site, scenario.option_parser(name).parse_args(options))
     try:
-        print(SCENARIOS[scenario].run(supervisor, case))
-    except Exception as error:
-        print(error if isinstance(error, Failed) else traceback.format_exc())
+        print(scenario.run(supervisor, case))
+    except (Exception, GivenUp) as error:
+        print(error if isinstance(error, Failed | GivenUp) else traceback.format_exc())
         print(supervisor.report())
         return 1
     return 0

@@ -1,6 +1,8 @@
 """Keeps the nodes of a case running, as a service manager does, and notes every step."""
 
+import argparse
 import collections
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -30,8 +32,10 @@ class View:
 
 
 class Supervisor:
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, options: argparse.Namespace) -> None:
         self.site = site
+        # These are the options that only the case's scenario has.
+        self.options = options
         self.nodes: list[SiteNode] = []
         self.name_server: NameServer | None = None
         # A case fails at the exit of a node, unless this function of the node and its exit code returns True.
@@ -58,6 +62,10 @@ class Supervisor:
         now = time.time()
         with self.steps.open("a") as steps:
             print(f"{time.strftime('%H:%M:%S', time.gmtime(now))}.{int(now % 1 * 1000):03} {step}", file=steps)
+
+    def show(self, text: str) -> None:
+        """The user sees this text at once if the scenario measures something."""
+        print(text, file=sys.stderr, flush=True)
 
     def start(self, node: SiteNode, flags: list[str] | None = None) -> None:
         self.note(f"start {node.name} {' '.join(node.usual_flags if flags is None else flags)}")

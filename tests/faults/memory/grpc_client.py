@@ -9,7 +9,9 @@ import h2.config
 import h2.connection
 import h2.events
 import h2.settings
-from container import HOST, WAIT_SECONDS_MAX, expect
+from checks import expect
+
+from memory.node import HOST, WAIT_SECONDS_MAX
 
 WINDOW_BYTES = 2**30
 # h2 copies the rest of its input for each frame. With larger reads, this client would be too slow for its own deadline.

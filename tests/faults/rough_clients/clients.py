@@ -1,4 +1,4 @@
-"""The rough clients of clients.py. All of one kind run in one process of their own, so that they do not delay the probes."""
+"""Defines the rough clients. All of one kind run in one process of their own, so that they do not delay the probes."""
 
 import asyncio
 import multiprocessing

@@ -13,11 +13,12 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
+from checks import expect
 from endpoint import Endpoint, exchange
 
-import grpc_client
-from container import HOST, WAIT_SECONDS_MAX, Node, expect
-from grpc_client import field
+from memory import grpc_client
+from memory.grpc_client import field
+from memory.node import HOST, WAIT_SECONDS_MAX, LimitedNode
 
 KIB, MIB = 2**10, 2**20
 UPLOADERS = 200
@@ -75,16 +76,16 @@ def tally(outcomes: list[bool]) -> str:
     return f"{sum(outcomes)} served, {len(outcomes) - sum(outcomes)} refused"
 
 
-def load(node: Node, prefix: str, keys: int, value_bytes: int) -> None:
+def load(node: LimitedNode, prefix: str, keys: int, value_bytes: int) -> None:
     def write(first: int) -> None:
         pairs = {f"{prefix}{key:012}": os.urandom(value_bytes // 2).hex() for key in range(first, min(first + BATCH_PAIRS, keys))}
         body = json.dumps(pairs).encode()
-        node.expect_soon("a batch is written", lambda: is_served(*node.request("POST", "/key?timeout=60s", body)))
+        node.expect_soon("a batch is written", lambda: is_served(*node.http.request("POST", "/key?timeout=60s", body)))
 
     in_parallel(LOADERS, write, range(0, keys, BATCH_PAIRS))
 
 
-def count(node: Node, prefix: str) -> int:
+def count(node: LimitedNode, prefix: str) -> int:
     request = {"key": b64(prefix.encode()), "range_end": b64(prefix.encode() + b"\xff"), "count_only": True}
     return int(node.etcd.call("POST", "/v3/kv/range", request).get("count", 0))
 
@@ -104,13 +105,13 @@ def send_body(endpoint: Endpoint, method: str, path: str, body: bytes) -> bool:
         return is_served(response.status, response.read())
 
 
-def uploads(node: Node, size: Size) -> str:
+def uploads(node: LimitedNode, size: Size) -> str:
     """First on the HTTP port, then over gRPC, then through the gateway."""
     value = os.urandom(MIB)
     gateway_body = json.dumps({"key": b64(b"upload/gateway"), "value": b64(value)}).encode()
 
     def over_http(client: int) -> bool:
-        return send_body(node, "PUT", f"/v1/kv/upload/{client}?timeout=60s", value)
+        return send_body(node.http, "PUT", f"/v1/kv/upload/{client}?timeout=60s", value)
 
     def over_grpc(client: int) -> bool:
         with contextlib.closing(grpc_client.Connection(node.etcd.port)) as connection:
@@ -124,7 +125,7 @@ def uploads(node: Node, size: Size) -> str:
 
 
 @functools.cache
-def load_range(node: Node, size: Size) -> int:
+def load_range(node: LimitedNode, size: Size) -> int:
     """Returns the size of the values."""
     load(node, "range/", size.range_mib * MIB // RANGE_VALUE_BYTES, RANGE_VALUE_BYTES)
     return size.range_mib * MIB
@@ -141,12 +142,12 @@ def download(endpoint: Endpoint, path: str, body: bytes | None, bytes_min: int) 
         return True
 
 
-def ranges(node: Node, size: Size) -> str:
+def ranges(node: LimitedNode, size: Size) -> str:
     """In the same order as the uploads."""
     bytes_min = load_range(node, size)
 
     def over_http(_: int) -> bool:
-        return download(node, "/v1/kv?prefix=range/&timeout=60s", None, bytes_min)
+        return download(node.http, "/v1/kv?prefix=range/&timeout=60s", None, bytes_min)
 
     def over_grpc(_: int) -> bool:
         with contextlib.closing(grpc_client.Connection(node.etcd.port)) as connection:
@@ -162,13 +163,13 @@ def ranges(node: Node, size: Size) -> str:
     return "; ".join(tally(in_parallel(READERS, read)) for read in (over_http, over_grpc, over_gateway))
 
 
-def backup(node: Node, size: Size) -> str:
-    return tally([download(node, "/v1/snapshot?timeout=60s", None, load_range(node, size))])
+def backup(node: LimitedNode, size: Size) -> str:
+    return tally([download(node.http, "/v1/snapshot?timeout=60s", None, load_range(node, size))])
 
 
-def watch_over_http(node: Node, stack: contextlib.ExitStack) -> bool:
+def watch_over_http(node: LimitedNode, stack: contextlib.ExitStack) -> bool:
     with contextlib.ExitStack() as own:
-        client = own.enter_context(socket.create_connection((HOST, node.port), WAIT_SECONDS_MAX))
+        client = own.enter_context(socket.create_connection((HOST, node.http.port), WAIT_SECONDS_MAX))
         client.sendall(b"GET /v1/watch?prefix=watched/ HTTP/1.1\r\nHost: localhost\r\n\r\n")
         response = own.enter_context(http.client.HTTPResponse(client))
         response.begin()
@@ -178,7 +179,7 @@ def watch_over_http(node: Node, stack: contextlib.ExitStack) -> bool:
         return True
 
 
-def watch_over_grpc(node: Node, stack: contextlib.ExitStack, streams: int) -> list[bool]:
+def watch_over_grpc(node: LimitedNode, stack: contextlib.ExitStack, streams: int) -> list[bool]:
     connection = stack.enter_context(contextlib.closing(grpc_client.Connection(node.etcd.port)))
     requests = [field(1, field(1, b"watched/") + field(2, b"watched0"))] * (WATCHERS_PER_CONNECTION // streams)
     answers = [connection.send("Watch/Watch", requests, is_unary=False) for _ in range(streams)]
@@ -187,11 +188,11 @@ def watch_over_grpc(node: Node, stack: contextlib.ExitStack, streams: int) -> li
     return [is_grpc_served(answer) for answer in answers for _ in requests]
 
 
-def watchers(node: Node, size: Size) -> str:
+def watchers(node: LimitedNode, size: Size) -> str:
     """As many on each port. Over gRPC, half of them have a stream each. None reads an event."""
     with contextlib.ExitStack() as stack:
         # The watchers take all other connections.
-        writer = stack.enter_context(contextlib.closing(node.connect()))
+        writer = stack.enter_context(contextlib.closing(node.http.connect()))
 
         def write(value_bytes: int) -> bool:
             return is_served(*exchange(writer, "PUT", "/v1/kv/watched/key?timeout=60s", os.urandom(value_bytes), {}))
@@ -201,22 +202,22 @@ def watchers(node: Node, size: Size) -> str:
         on_grpc = [each for number in connections for each in watch_over_grpc(node, stack, WATCHERS_PER_CONNECTION if number % 2 else 1)]
         on_http = [watch_over_http(node, stack) for _ in range(size.watchers)]
         written = [write(value_bytes) for _ in range(size.watched_mib // 2) for value_bytes in [16 * KIB] * 64 + [MIB]]
-    node.expect_soon("the watchers are gone", lambda: b"\nvaultdb_watch_watchers 0\n" in node.request("GET", "/metrics")[1])
+    node.expect_soon("the watchers are gone", lambda: b"\nvaultdb_watch_watchers 0\n" in node.http.request("GET", "/metrics")[1])
     return f"{tally(on_http)}; {tally(on_grpc)}; writes: {tally(written)}"
 
 
-def delete(node: Node, size: Size) -> str:
+def delete(node: LimitedNode, size: Size) -> str:
     """Meanwhile a client asks for all that must not wait for the delete."""
     load(node, "deleted/", size.deleted_keys, size.deleted_value_bytes)
     lease = {"ID": node.etcd.call("POST", "/v3/lease/grant", {"TTL": 60})["ID"]}
-    node.call("PUT", "/v1/kv/kept", "value")
+    node.http.call("PUT", "/v1/kv/kept", "value")
     longest = 0.0
     with ThreadPoolExecutor(1) as pool:
-        deleted = pool.submit(node.call, "DELETE", "/v1/kv?prefix=deleted/&timeout=60s")
+        deleted = pool.submit(node.http.call, "DELETE", "/v1/kv?prefix=deleted/&timeout=60s")
         while not deleted.done():
             began = time.monotonic()
             for path in ("/livez", "/status", "/v1/kv/kept?consistency=stale"):
-                expect(node.request("GET", path)[0] == 200, f"{path} failed during the delete")
+                expect(node.http.request("GET", path)[0] == 200, f"{path} failed during the delete")
             expect("TTL" in node.etcd.call("POST", "/v3/lease/keepalive", lease).get("result", {}), "a keepalive failed")
             longest = max(longest, time.monotonic() - began)
             time.sleep(RETRY_SECONDS)
@@ -224,26 +225,26 @@ def delete(node: Node, size: Size) -> str:
     return f"a probe, the status, a stale read and a keepalive took up to {longest:.2f} s together"
 
 
-def killed_delete(node: Node, size: Size) -> str:
+def killed_delete(node: LimitedNode, size: Size) -> str:
     """The node is killed once the delete is committed, and has to apply it again."""
     load(node, "killed/", size.deleted_keys, size.deleted_value_bytes)
-    before = node.call("GET", "/status")["raft"]["last_log"]
-    with contextlib.closing(node.connect()) as connection:
+    before = node.http.call("GET", "/status")["raft"]["last_log"]
+    with contextlib.closing(node.http.connect()) as connection:
         connection.request("DELETE", "/v1/kv?prefix=killed/&timeout=60s")
-        node.expect_soon("the delete is committed", lambda: node.call("GET", "/status")["raft"]["committed"] > before)
+        node.expect_soon("the delete is committed", lambda: node.http.call("GET", "/status")["raft"]["committed"] > before)
         node.expect_running()
         node.kill()
-    node.start()
+    node.restart()
     left = count(node, "killed/")
     # The node commits entries of its own, too. So it may have been killed before the delete.
     expect(left in (0, size.deleted_keys), f"{left} keys are left")
     return f"{left} keys are left"
 
 
-def join(node: Node, size: Size) -> str:
+def join(node: LimitedNode, size: Size) -> str:
     keys = load_range(node, size) // RANGE_VALUE_BYTES
-    with Node(node.image, node.binary, node.limit_mib, "-join", f"{HOST}:{node.port}", "--learner") as new:
-        new.start()
+    with LimitedNode(node.site, "learner", node.memory_mib_max, "-join", f"{HOST}:{node.http.port}", "--learner") as new:
+        new.wait_ready()
         expect(count(new, "range/") == keys, "the new node lacks keys")
         return f"the new node took {new.peak_mib} MiB"
 

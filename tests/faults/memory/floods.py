@@ -8,10 +8,11 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 
 import hpack
+from checks import expect
 
-from cases import KIB, Size, in_parallel
-from container import HOST, Node, expect
-from grpc_client import MESSAGE_HEAD, field
+from memory.grpc_client import MESSAGE_HEAD, field
+from memory.loads import KIB, Size, in_parallel
+from memory.node import HOST, LimitedNode
 
 # A few less than the smallest budget allows.
 CONNECTIONS = 280
@@ -64,11 +65,11 @@ def reset(client: socket.socket) -> None:
     client.close()
 
 
-def open_connections(node: Node) -> int:
-    return sum(map(int, re.findall(rb"^vaultdb_connections_open\S* (\d+)$", node.request("GET", "/metrics")[1], re.M)))
+def open_connections(node: LimitedNode) -> int:
+    return sum(map(int, re.findall(rb"^vaultdb_connections_open\S* (\d+)$", node.http.request("GET", "/metrics")[1], re.M)))
 
 
-def flood(node: Node, port: int, parts: Iterable[bytes], end: Callable[[socket.socket], None] = keep_open) -> int:
+def flood(node: LimitedNode, port: int, parts: Iterable[bytes], end: Callable[[socket.socket], None] = keep_open) -> int:
     """Sends the same on all connections, and reads nothing. Returns the highest memory meanwhile."""
     sent, earlier_peak_mib, node.peak_mib = b"".join(parts), node.peak_mib, 0
 
@@ -88,7 +89,7 @@ def flood(node: Node, port: int, parts: Iterable[bytes], end: Callable[[socket.s
             client.settimeout(BLOCKED_SECONDS)
             client.connect((HOST, port))
         in_parallel(CONNECTIONS, send)
-        expect(node.request("GET", "/livez")[0] == 200, "the node is not live during the flood")
+        expect(node.http.request("GET", "/livez")[0] == 200, "the node is not live during the flood")
     node.expect_soon("the connections are gone", lambda: 0 < open_connections(node) < 10)
     node.expect_soon("the node serves again", lambda: node.etcd.request("POST", "/v3/kv/put", b'{"key":"YQ=="}')[0] == 200)
     peak_mib, node.peak_mib = node.peak_mib, max(node.peak_mib, earlier_peak_mib)
@@ -99,22 +100,22 @@ def report(peaks: Iterable[int]) -> str:
     return f"the floods took {', '.join(map(str, peaks))} MiB"
 
 
-def cancelled_calls(node: Node, size: Size) -> str:
+def cancelled_calls(node: LimitedNode, size: Size) -> str:
     """Reads, and sign-ins, which anybody may send."""
     kinds = [("KV/Range", field(1, b"key"), keep_open), ("Auth/Authenticate", b"", half_close), ("KV/Put", field(1, b"key"), reset)]
     return report(flood(node, node.etcd.port, [greeting(2**30), *calls(method, message, size.flood_calls, cancels=True)], end)
                   for method, message, end in kinds)
 
 
-def unread_answers(node: Node, size: Size) -> str:
+def unread_answers(node: LimitedNode, size: Size) -> str:
     """The client gives no window, or takes nothing from its socket. The answers are the smallest, and large ones."""
-    node.call("PUT", "/v1/kv/large", "v" * 1024 * KIB)
+    node.http.call("PUT", "/v1/kv/large", "v" * 1024 * KIB)
     kinds = [("Maintenance/Status", b""), ("KV/Range", field(1, b"key")), ("KV/Range", field(1, b"large"))]
     return report(flood(node, node.etcd.port, [greeting(window_bytes), *calls(method, message, size.flood_calls)])
                   for window_bytes, (method, message) in itertools.product([0, 2**30], kinds))
 
 
-def unread_streams(node: Node, _: Size) -> str:
+def unread_streams(node: LimitedNode, _: Size) -> str:
     """Streams that cannot send their answers get a whole window of requests, in the smallest frames and in large ones."""
     def parts(method: str, request: bytes, per_frame: int) -> Iterator[bytes]:
         yield greeting(0)
@@ -127,7 +128,7 @@ def unread_streams(node: Node, _: Size) -> str:
     return report(flood(node, node.etcd.port, parts(*kind, per_frame)) for kind, per_frame in itertools.product(kinds, [1, 500]))
 
 
-def pipelined(node: Node, size: Size) -> str:
+def pipelined(node: LimitedNode, size: Size) -> str:
     """Requests of HTTP/1.1 behind one that waits: the smallest, those with the largest head, and those with a body."""
     def request(line: str, header_bytes: int = 0, body_bytes: int = 0) -> bytes:
         head = f"{line} HTTP/1.1\r\nHost: localhost\r\nPadding: {'p' * header_bytes}\r\nContent-Length: {body_bytes}\r\n\r\n"
@@ -136,7 +137,8 @@ def pipelined(node: Node, size: Size) -> str:
     watch = request("GET /v1/watch?prefix=pipelined/")
     kinds = [(request("GET /status") * size.flood_calls, half_close), (request("GET /status", 120 * KIB) * 20, keep_open),
              (request("PUT /v1/kv/key", 0, 31 * KIB) * 20, reset)]
-    return report(flood(node, port, [watch, later], end) for port, (later, end) in itertools.product([node.port, node.etcd.port], kinds))
+    ports = [node.http.port, node.etcd.port]
+    return report(flood(node, port, [watch, later], end) for port, (later, end) in itertools.product(ports, kinds))
 
 
 FLOODS = (cancelled_calls, unread_answers, unread_streams, pipelined)

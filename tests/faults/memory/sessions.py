@@ -3,8 +3,10 @@
 import re
 import socket
 
-from cases import Size, in_parallel
-from container import HOST, WAIT_SECONDS_MAX, Node, expect
+from checks import expect
+
+from memory.loads import Size, in_parallel
+from memory.node import HOST, WAIT_SECONDS_MAX, LimitedNode
 
 WRITERS = 50
 PIPELINED_WRITES = 10
@@ -12,10 +14,10 @@ HOT_KEYS = 1_000
 ROUNDS = 4
 
 
-def write_with_ttl(node: Node, writes: int, keys: int) -> None:
+def write_with_ttl(node: LimitedNode, writes: int, keys: int) -> None:
     """Writes the keys in turn. Pipelining saves most of the time that Python would take."""
     def write(writer: int) -> None:
-        with socket.create_connection((HOST, node.port), WAIT_SECONDS_MAX) as link, link.makefile("rb") as responses:
+        with socket.create_connection((HOST, node.http.port), WAIT_SECONDS_MAX) as link, link.makefile("rb") as responses:
             for first in range(writer * PIPELINED_WRITES, writes, WRITERS * PIPELINED_WRITES):
                 numbers = range(first, min(first + PIPELINED_WRITES, writes))
                 request = b"PUT /v1/kv/sessions/%d?ttl=24h&timeout=60s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\ncart"
@@ -28,15 +30,15 @@ def write_with_ttl(node: Node, writes: int, keys: int) -> None:
     in_parallel(WRITERS, write)
 
 
-def gauge(node: Node, name: str) -> int:
-    return int(re.search(rf"^{name} (\d+)", node.request("GET", "/metrics")[1].decode(), re.MULTILINE)[1])
+def gauge(node: LimitedNode, name: str) -> int:
+    return int(re.search(rf"^{name} (\d+)", node.http.request("GET", "/metrics")[1].decode(), re.MULTILINE)[1])
 
 
-def delete_sessions(node: Node) -> None:
-    node.call("DELETE", "/v1/kv?prefix=sessions/&timeout=60s")
+def delete_sessions(node: LimitedNode) -> None:
+    node.http.call("DELETE", "/v1/kv?prefix=sessions/&timeout=60s")
 
 
-def rewritten_keys(node: Node, size: Size) -> str:
+def rewritten_keys(node: LimitedNode, size: Size) -> str:
     """The same keys are written again and again, many times as often as the node has room for leases."""
     others = gauge(node, "vaultdb_leases")
     peaks = []
@@ -51,7 +53,7 @@ def rewritten_keys(node: Node, size: Size) -> str:
     return f"{size.ttl_writes} writes left {leases} leases; the peaks of {ROUNDS} rounds were {peaks} MiB"
 
 
-def most_leases(node: Node, size: Size) -> str:
+def most_leases(node: LimitedNode, size: Size) -> str:
     """The node gets as many leases as it allows, and one delete ends them all."""
     others = gauge(node, "vaultdb_leases")
     keys = min(gauge(node, "vaultdb_leases_max") - others, size.ttl_writes)

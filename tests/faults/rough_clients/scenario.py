@@ -1,20 +1,25 @@
-"""Plays rough clients against one node. Exit code 1 if a probe was not answered in time or the node needed too much memory."""
+"""Lets rough clients loose on one node, one kind after the other. The node must respond to probes in time, and keep its memory low."""
 
+import argparse
+import contextlib
 import http.client
-import os
-import resource
+import shutil
 import threading
 import time
 
-import checks
 import clusters
 import machine
-import script
-from rough_clients import Crowd, ignores, ignores_stream, lists, uploads, waits
+from checks import Failed, expect
 from tables import table
 
-# Resident memory of the node: at most, and how much more than before when the clients are gone.
+from rough_clients.clients import Crowd, ignores, ignores_stream, lists, uploads, waits
+from supervisor import Supervisor
+
+CASE_SECONDS_MAX = 60 * 60
+# Each kind of client runs for at most this time, so that all of them fit into the case.
+KIND_SECONDS_MAX = 600
 RESIDENT_MIB_MAX = 600
+# When the clients are gone, the node may keep this much more resident memory than before.
 RESIDENT_MIB_GROWTH = 100
 RECOVERY_SECONDS_MAX = 60
 SAMPLE_SECONDS = 0.1
@@ -55,7 +60,7 @@ def fill(port):
 def expect_ok(port, *request):
     status, body = exchange(port, *request)
     if status != 200:
-        raise checks.Failed(f"{request[0]} {request[1]}: {status} {body.decode(errors='replace')}")
+        raise Failed(f"{request[0]} {request[1]}: {status} {body.decode(errors='replace')}")
 
 
 class Probe:
@@ -101,13 +106,10 @@ def probes():
     ]
 
 
-def resident_mib(cluster):
-    return cluster.memory_mib()[0][0]
-
-
-def play(cluster, counts, seconds):
+def play(node, port, counts, seconds):
     """Returns the probes and the highest memory."""
-    port, found, stopped = cluster.client_port, probes(), threading.Event()
+    found = probes()
+    stopped = threading.Event()
     threads = [threading.Thread(target=probe.run, args=(port, stopped), daemon=True) for probe in found]
     highest = 0.0
     with Crowd(port, counts, seconds + PROBE_SECONDS_MAX):
@@ -115,7 +117,7 @@ def play(cluster, counts, seconds):
             thread.start()
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
-            highest = max(highest, resident_mib(cluster))
+            highest = max(highest, node.memory_mib())
             time.sleep(SAMPLE_SECONDS)
         stopped.set()
         for thread in threads:
@@ -123,11 +125,11 @@ def play(cluster, counts, seconds):
     return found, highest
 
 
-def judge(name, found, highest, after, normal, args):
-    """What went wrong, one sentence each."""
+def judge(name, found, highest, after, normal, answer_seconds_max):
+    """Returns one sentence for each limit that was exceeded."""
     wrong = []
     for probe in found[:2]:
-        if probe.failure or probe.worst > args.answer:
+        if probe.failure or probe.worst > answer_seconds_max:
             wrong.append(f"{probe.name} took {probe.cell()} ms")
     # A backup must always begin. A large write may be refused, but not because of slow clients.
     write, backup = found[2:]
@@ -140,38 +142,54 @@ def judge(name, found, highest, after, normal, args):
     return [f"{name}: {each}" for each in wrong]
 
 
-def settle(cluster, normal):
-    """Memory once it is normal again, or after the longest wait."""
+def settle(node, normal):
+    """Returns the memory once it is normal again, or after the longest wait."""
     deadline = time.monotonic() + RECOVERY_SECONDS_MAX
-    while (now := resident_mib(cluster)) > normal and time.monotonic() < deadline:
+    while (now := node.memory_mib()) > normal and time.monotonic() < deadline:
         time.sleep(SAMPLE_SECONDS)
     return now
 
 
-def main():
-    arguments = script.Arguments(__doc__, fast=True)
-    arguments.number("seconds", "time for each kind of client", 60, 1, 3600, fast=5)
-    arguments.number("answer", "longest time until a probe is answered, in seconds", 1.0, 0.01, PROBE_SECONDS_MAX, fast=10.0)
-    args = arguments.parse_all()
-    # The node inherits it. Each side has a socket for each client.
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    rows, wrong = [], []
-    with clusters.VaultDb(args.vaultdb, 1, os.path.join(args.data, "nodes")) as cluster:
+def between(least, most):
+    def number(text):
+        if not least <= float(text) <= most:
+            raise argparse.ArgumentTypeError(f"it must be {least} to {most}")
+        return float(text)
+
+    return number
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--fast", action="store_true", help="run briefly and allow slow responses, as a debug build needs")
+    parser.add_argument("--seconds", type=between(1, KIND_SECONDS_MAX), help="time for each kind of client (default 60, with --fast 5)")
+    parser.add_argument(
+        "--answer", type=between(0.01, PROBE_SECONDS_MAX), help="longest time until a response, in seconds (default 1, with --fast 10)"
+    )
+
+
+def run(supervisor: Supervisor, _: str) -> str:
+    options = supervisor.options
+    seconds = options.seconds or (5 if options.fast else 60)
+    answer_seconds_max = options.answer or (10 if options.fast else 1)
+    folder = supervisor.site.folder
+    rows = []
+    wrong = []
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(machine.warn_of_busy_host())
+        cluster = stack.enter_context(clusters.VaultDb(supervisor.site.binary, 1, str(folder / "nodes")))
+        (node,) = cluster.nodes
+        # The cluster deletes the log with the data, but the report of a failure needs it.
+        stack.callback(shutil.copy, node.log, folder)
         fill(cluster.client_port)
-        normal = resident_mib(cluster) + RESIDENT_MIB_GROWTH
+        normal = node.memory_mib() + RESIDENT_MIB_GROWTH
         for name, counts in KINDS:
-            script.say(f"  {name}, {args.seconds} s")
-            found, highest = play(cluster, counts, args.seconds)
-            after = settle(cluster, normal)
+            supervisor.show(f"  {name}, {seconds:g} s")
+            found, highest = play(node, cluster.client_port, counts, seconds)
+            after = settle(node, normal)
             rows.append([name, *(probe.cell() for probe in found), f"{highest:.0f}", f"{after:.0f}"])
-            wrong += judge(name, found, highest, after, normal, args)
-    print("\n".join(machine.describe(args.data)), end="\n\n")
-    print("Longest time until an answer in ms (first failure), and resident memory of the node:\n")
-    print("\n".join(table(["clients", *(probe.name for probe in probes()), "highest MiB", "MiB afterwards"], rows)))
-    print("\n" + ("\n".join(wrong) or "All limits were met."))
-    return 1 if wrong else 0
-
-
-if __name__ == "__main__":
-    script.run(main)
+            wrong += judge(name, found, highest, after, normal, answer_seconds_max)
+    head = ["clients", *(probe.name for probe in probes()), "highest MiB", "MiB afterwards"]
+    title = "Longest time until a response in ms (first failure), and resident memory of the node:"
+    supervisor.show("\n".join(["", *machine.describe(str(folder)), "", title, "", *table(head, rows), ""]))
+    expect(not wrong, "\n".join(wrong))
+    return "all limits were met"
