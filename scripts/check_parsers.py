@@ -4,7 +4,7 @@
 Fails if a crate in scripts/parsers.txt has a newer compatible release than the one in Cargo.lock. It needs only the registry, so it also
 works where the advisory database is out of reach. It changes no file.
 
-Exit code 0: all are current. 1: one is not. 2: the list is wrong, or the registry gave no answer.
+Exit code 0: all are current. 1: one is not. 2: the list is wrong, or the registry did not respond.
 """
 
 import re
@@ -32,13 +32,14 @@ def numbers(version: str) -> list[int]:
 
 def is_compatible_update(old: str, new: str) -> bool:
     """By Cargo's rule, versions are compatible if they agree up to their first number that is not zero."""
-    before, after = numbers(old), numbers(new)
+    before = numbers(old)
+    after = numbers(new)
     fixed = next((at for at, number in enumerate(before) if number), 2) + 1
     return after > before and after[:fixed] == before[:fixed]
 
 
 def read_list(project: Path) -> dict[str, str | None]:
-    """Returns each name with the release that is passed over."""
+    """Returns the name of each crate, with the one release of it that the list says to ignore, if any."""
     listed: dict[str, str | None] = {}
     for line in map(str.strip, (project / LIST).read_text().splitlines()):
         if not line or line.startswith("#"):

@@ -35,14 +35,14 @@ ROOT = Path(__file__).resolve().parent.parent
 # The data keeps these addresses, and the tests reserve them. No other program is likely to use this part of loopback.
 HOST = "127.86.68.1"
 HTTP_PORT, RAFT_PORT, ETCD_PORT, ETCD_PEER_PORT = 13860, 13870, 13880, 13890
-# The number of the node that a standby follows. It is a cluster of its own.
+# A standby follows the node with this number, which is a cluster of its own.
 SOURCE = 9
-# That of the secure clusters in tests/cluster.
+# The secure clusters in tests/cluster have the same secret.
 CLUSTER_SECRET = "0123456789abcdef0123456789abcdef"
 WAIT_SECONDS_MAX = 60
 CENTURY_SECONDS = 100 * 365 * 24 * 3600
 ENTRIES_PER_SNAPSHOT = 100
-# More than a transaction may have by default.
+# A transaction may not have this many operations by default.
 LONG_TXN_OPS = 130
 ARCHIVE_KEY = ROOT / "tests/releases/archive.key"
 SETTINGS = {
@@ -72,11 +72,13 @@ class Cluster:
     """Nodes of one release. Requests go to the node with the number `first`."""
 
     def __init__(self, binary: Path, directory: Path, first: int) -> None:
-        self.binary, self.directory, self.first = binary, directory, first
+        self.binary = binary
+        self.directory = directory
+        self.first = first
         self.nodes: dict[int, Node] = {}
         self.env = dict(SETTINGS)
         self.authorization: dict[str, str] = {}
-        # The secrets of tokens and the sessions of users, by the folder that they may read.
+        # These have the secrets of tokens and the sessions of users, by the folder that they may read.
         self.secrets: dict[str, str] = {}
         self.sessions: dict[str, str] = {}
         (directory / "secret").write_text(CLUSTER_SECRET)
@@ -194,7 +196,7 @@ def write_as_other_authors(cluster: Cluster, name: str) -> None:
 
 
 def add_quota(cluster: Cluster, name: str) -> None:
-    """The quota of NAME/limited/ is used up. It is no part of a round, because an archive would get a full backup for each."""
+    """The quota of NAME/limited/ is used up. It is not part of a round, because an archive would get a full backup for each."""
     cluster.call("PUT", f"/v1/quotas?prefix={name}/limited/", {"keys_max": 1, "bytes_max": 1000})
     cluster.call("PUT", f"/v1/quotas?prefix={name}/removed/", {"keys_max": 1})
     cluster.call("DELETE", f"/v1/quotas?prefix={name}/removed/")
@@ -271,7 +273,7 @@ def contents(cluster: Cluster) -> Json:
     return {
         "revision": listing["revision"],
         "members": [{"name": member["name"], "id": member["id"]} for member in members],
-        # With those of the learner.
+        # The addresses include those of the removed learner.
         "addresses": [f"{HOST}:{port + node}" for port in [HTTP_PORT, RAFT_PORT] for node in range(len(members) + 1)],
         "keys": listing["items"],
         "events": [event for event in events if "time_ms" in event],
@@ -341,7 +343,8 @@ def freeze_standby(binary: Path, target: Path) -> None:
     with running(binary, 1, SOURCE) as source, running(binary, 1) as standby:
         write_round(source, "copied")
         token = source.call("POST", "/v1/tokens", {"name": "standby", "admin": True})["token"]
-        address, authority = f"{HOST}:{ETCD_PORT + SOURCE}", (source.directory / source.env["VAULTDB_TLS_CA"]).read_text()
+        address = f"{HOST}:{ETCD_PORT + SOURCE}"
+        authority = (source.directory / source.env["VAULTDB_TLS_CA"]).read_text()
         order = {"from": [f"https://{address}"], "ca": authority, "user": "standby", "password": token, "with_credentials": True}
         standby.call("POST", "/v1/follow", order)
         standby.wait_for("the copy is complete", lambda: standby.call("GET", "/v1/kv"))
@@ -353,10 +356,10 @@ def freeze_standby(binary: Path, target: Path) -> None:
         save(standby, 1, found | credentials(source), target / "standby")
 
 
-def freeze_etcd_mode(binary: Path, target: Path, voters: int, *founder: str | Path, has_wal_dir: bool = False) -> None:
-    """The program `founder` creates the cluster, and `vaultdb etcd` continues in its directories. The last member is killed."""
+def freeze_etcd_mode(binary: Path, target: Path, voters: int, *creator: str | Path, has_wal_dir: bool = False) -> None:
+    """The program `creator` creates the cluster, and `vaultdb etcd` continues in its directories. The last member is killed."""
     with running(binary, 0) as cluster:
-        cluster.start_with_etcd_flags(voters, [*founder], has_wal_dir)
+        cluster.start_with_etcd_flags(voters, [*creator], has_wal_dir)
         cluster.etcd("auth/user/add", name="root", password="root")
         cluster.etcd("auth/user/grant", user="root", role="root")
         cluster.etcd("auth/enable")
@@ -364,7 +367,8 @@ def freeze_etcd_mode(binary: Path, target: Path, voters: int, *founder: str | Pa
         for node in range(voters):
             cluster.stop(node, signal.SIGTERM)
         # The sessions of etcd end with its process.
-        cluster.authorization, cluster.sessions = {}, {}
+        cluster.authorization = {}
+        cluster.sessions = {}
         cluster.start_with_etcd_flags(voters, [binary, "etcd"], has_wal_dir)
         write_etcd_round(cluster, "snapshot")
         for count in range(ENTRIES_PER_SNAPSHOT):
@@ -415,7 +419,8 @@ def freeze_archive(binary: Path, target: Path, *flags: str) -> None:
         cluster.stop(0, signal.SIGTERM)
         shutil.rmtree(cluster.directory / "node0")
         earlier_disk.rename(cluster.directory / "node0")
-        cluster.secrets, cluster.sessions = {}, {}
+        cluster.secrets = {}
+        cluster.sessions = {}
         cluster.start(0, "--backup-to", "archive", *flags)
         write_round(cluster, "set-back")
         note_moment()

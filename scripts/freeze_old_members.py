@@ -32,7 +32,10 @@ class Members:
     """The data keeps their addresses. Each cluster has its own part of loopback, so that the tests can run at the same time."""
 
     def __init__(self, home: Path, etcd: Path, network: str, count: int, scheme: str) -> None:
-        self.home, self.etcd, self.network, self.scheme = home, etcd, network, scheme
+        self.home = home
+        self.etcd = etcd
+        self.network = network
+        self.scheme = scheme
         self.names = [f"m{number}" for number in range(count)]
         self.running: list[Node] = []
 

@@ -8,9 +8,11 @@ time_max_s="${1:-300}"
 if ! cargo fuzz --version >/dev/null 2>&1; then
     cargo install cargo-fuzz --locked
 fi
-# Allows the unstable compiler flags for coverage on a stable toolchain. No sanitizer: they are safe Rust.
+# This allows the unstable compiler flags for coverage on a stable toolchain. The targets are safe Rust, so they need no sanitizer.
 export RUSTC_BOOTSTRAP=1
 if [ "$*" = --build ]; then exec cargo fuzz build --fuzz-dir tests/fuzz --sanitizer none; fi
+
+# fuzz TARGET INPUT_BYTES_MAX
 fuzz() {
     nice -n 10 cargo fuzz run --fuzz-dir tests/fuzz --sanitizer none "$1" -- \
         -max_total_time="$time_max_s" -max_len="$2" -timeout=10 -rss_limit_mb=2048 -print_final_stats=1

@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 
 # A job stays within this even if all its steps run into their timeouts. GitHub's limit is 360.
 JOB_MINUTES_MAX=270
-# For the checkout, the toolchain and the packages of the system.
+# A job needs this long for the checkout, the toolchain and the packages of the system.
 SETUP_MINUTES=15
 
 preparation=()

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Simulates clusters with new seeds for DURATION (default 5m) or --count N runs, from SEED on. See docs/internals/testing.md.
-# With --fixed: four seeds twice, and one seed for each scenario, always the same. With --bugs: searches for the planted bugs.
+# --fixed always runs the same seeds: four of them twice, to check that a run repeats, and one for each scenario. --bugs searches for the
+# planted bugs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -17,7 +18,7 @@ duration="$(seconds "${DURATION:-5m}")"
 limit=(--seconds "$duration")
 seed="${SEED:-$(date +%s)000}"
 target="${CARGO_TARGET_DIR:-target}"
-# For the few seeds of the two options, an optimized build would take longer than it saves.
+# For the few seeds of --fixed and --bugs, an optimized build would take longer than it saves.
 case "$*" in
 --fixed)
     cargo build --locked --quiet --workspace --bin sim

@@ -96,7 +96,7 @@ tier_release_check() {
 inputs_of() {
     local files
     case "$1" in
-    # The results of these steps are outside of the tree, or depend on a registry.
+    # These steps always run: their results are outside of the tree, or depend on a registry.
     programs | previous-release | release | fuzz-build | parsers) return 1 ;;
     api-fuzz) files=(tests/api_fuzz) ;;
     kubernetes-suite | etcd-suite)
@@ -133,7 +133,7 @@ with_tests_except() {
     "${@:2}" $(grep -vxE "$1" <<<"$programs" | sed 's/^/--test=/')
 }
 
-# The functions that are left out are no tests: one writes the screenshots, and the others are child processes of tests.
+# The functions that are left out are not tests: one writes the screenshots, and the others are child processes of tests.
 ignored_tests() {
     cargo_test --tests -- --ignored --skip dashboard::screenshots --skip crash::crashing_process --skip failing_disk::full_disk
 }

@@ -28,7 +28,7 @@ VALUE_BYTES = 1024
 KILL_SECONDS = (10.0, 20.0)
 # With the default of 10 s, a short run would end before most of its changes are uploaded.
 SHORT_INTERVAL = "1s"
-# Part of the keys, so that memory that grows with the data shows.
+# A first restore has this share of the keys. That shows whether its memory grows with the data.
 SMALL_SHARE = 0.25
 
 Reports = dict[str, list[usage.Report]]
@@ -36,7 +36,7 @@ Reports = dict[str, list[usage.Report]]
 
 @contextlib.contextmanager
 def backed_up(args: argparse.Namespace, nodes: int, changes_interval: str = "10s") -> Iterator[clusters.VaultDbAsEtcd]:
-    """A running cluster with a new archive."""
+    """Yields a running cluster that backs itself up to a new archive."""
     shutil.rmtree(args.archive, ignore_errors=True)
     settings = usage.SETTINGS | {"VAULTDB_BACKUP_TO": args.archive, "VAULTDB_BACKUP_CHANGES_INTERVAL": changes_interval}
     try:
@@ -81,7 +81,7 @@ class Clock(recovery.VaultDb):
 
 
 def seconds_lost(args: argparse.Namespace) -> float:
-    """From the sending of the last restored write to the last acknowledgement, under the full load."""
+    """Kills all nodes under full load. Returns the time from the sending of the last restored write to the last acknowledgement."""
     with backed_up(args, NODES) as cluster:
         operation, clients, keys, _ = against.LOADS[LOAD]
         leader = cluster.wait_leader()
@@ -99,7 +99,9 @@ def seconds_lost(args: argparse.Namespace) -> float:
                     load.kill()
         restore(cluster, args.archive)
         count_keys(cluster)
-        lost: float = writer.acknowledged[-1][1] - float(clusters.ask(cluster.url(0, "/key/clock"))["clock"])
+        last_restored = float(clusters.ask(cluster.url(0, "/key/clock"))["clock"])
+        _, last_acknowledged = writer.acknowledged[-1]
+        lost: float = last_acknowledged - last_restored
     script.say(f"  all nodes killed: {lost:.1f} s lost")
     return lost
 
@@ -127,7 +129,7 @@ def restore_times(args: argparse.Namespace, keys: int) -> list[str]:
                     raise checks.Failed(f"{cluster.name} has {found:,} of {keys:,} keys after the restore")
                 reports.setdefault(cluster.name, []).append({"seconds": time.monotonic() - began, "peak_mib": peak_mib})
                 script.say(f"  {cluster.name}, {keys:,} keys: {reports[cluster.name][-1]['seconds']:.2f} s")
-                # It must not disturb the other's run.
+                # The restored node must not disturb the restore of the other system.
                 cluster.kill(0)
     pair = [reports[cluster.name] for cluster in both]
     return [
@@ -154,7 +156,7 @@ def main() -> None:
         f"- {version(args.vaultdb)}; {version(args.etcd)}; the archive is a directory on the nodes' disk, without encryption",
         f"- writes: {NODES} nodes, {against.LOADS[LOAD][1]} connections, {args.rounds} alternating rounds of {args.seconds:g} s;"
         f" an upload every {SHORT_INTERVAL}",
-        f"- restores: one node, values of {VALUE_BYTES:,} bytes, until it answers a count of all keys; {args.restores} alternating rounds",
+        f"- restores: one node, values of {VALUE_BYTES:,} bytes, until it returns a count of all keys; {args.restores} alternating rounds",
         "- medians; ratios compare the two runs of a round: median (min–max)",
         "", *cost,
         "", f"Seconds of writes lost when all nodes are killed under this load, in {args.kills} runs: {spread(lost)}",

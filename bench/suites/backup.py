@@ -28,7 +28,7 @@ from usage import Report
 
 ETCD_MODE = "VaultDB in etcd mode"
 ETCD_MODE_SHIFT = 200
-# A first measurement has this part of the keys, so that a time or memory that grows too fast shows.
+# A first measurement has a tenth of the keys. That shows whether time or memory grows faster than the data.
 SMALL_DIVISOR = 10
 SAVE = "vaultdb backup save"
 SNAPSHOT = "etcdctl snapshot save"
@@ -53,66 +53,66 @@ class EtcdMode(clusters.Etcd):
 
 
 class Stores:
-    """One node of each system, all with the same keys."""
+    """Runs a cluster of one node for each system. All have the same keys."""
 
     def __init__(self, args: argparse.Namespace, stack: contextlib.ExitStack) -> None:
         self.args = args
-        self.nodes = {name: systems.cluster(args, name, 1) for name in systems.binaries(args)}
-        self.nodes[ETCD_MODE] = EtcdMode(args.vaultdb, 1, os.path.join(args.data, "etcd-mode"), usage.SETTINGS, ETCD_MODE_SHIFT)
-        for node in self.nodes.values():
-            stack.enter_context(node)
+        self.clusters = {name: systems.cluster(args, name, 1) for name in systems.binaries(args)}
+        self.clusters[ETCD_MODE] = EtcdMode(args.vaultdb, 1, os.path.join(args.data, "etcd-mode"), usage.SETTINGS, ETCD_MODE_SHIFT)
+        for cluster in self.clusters.values():
+            stack.enter_context(cluster)
         self.keys = 0
 
     def fill(self, keys: int, value_bytes: int) -> None:
         flags = [f"--first={self.keys}", f"--keys={keys - self.keys}", f"--value-size={value_bytes}", "--connections=16", "--pairs=50"]
-        for node in self.nodes.values():
-            loads.run([self.args.etcd_load, "fill", "--scatter", f"--endpoint={node.etcd_endpoint(0)}", *flags], STEP_SECONDS_MAX)
-            node.wait_idle(usage.IDLE_SECONDS_MAX)
+        for cluster in self.clusters.values():
+            loads.run([self.args.etcd_load, "fill", "--scatter", f"--endpoint={cluster.etcd_endpoint(0)}", *flags], STEP_SECONDS_MAX)
+            cluster.wait_idle(usage.IDLE_SECONDS_MAX)
         self.keys = keys
 
     def restart(self, name: str, binary: str, settings: dict[str, str]) -> None:
-        node = self.nodes[name]
-        node.nodes[0].kill(signal.SIGTERM, clusters.START_SECONDS_MAX)
-        node.binary = binary
-        node.environment |= settings
-        node.restart(0)
-        count_keys(node)
-        node.wait_idle(usage.IDLE_SECONDS_MAX)
+        cluster = self.clusters[name]
+        cluster.nodes[0].kill(signal.SIGTERM, clusters.START_SECONDS_MAX)
+        cluster.binary = binary
+        cluster.environment |= settings
+        cluster.restart(0)
+        count_keys(cluster)
+        cluster.wait_idle(usage.IDLE_SECONDS_MAX)
 
     def save(self, name: str, command: str) -> Report:
-        node = self.nodes[name]
-        file = saved_file(node)
+        cluster = self.clusters[name]
+        file = saved_file(cluster)
         with contextlib.suppress(FileNotFoundError):
             os.remove(file)
         if command == SAVE:
-            arguments = [node.binary, "backup", "save", file, "--endpoints", node.endpoint(0)]
+            arguments = [cluster.binary, "backup", "save", file, "--endpoints", cluster.endpoint(0)]
         else:
-            arguments = [f"{self.args.etcd}ctl", f"--endpoints={node.etcd_endpoint(0)}", "snapshot", "save", file]
-        return timed(lambda: execute(arguments, node.environment)) | {"bytes": os.path.getsize(file)}
+            arguments = [f"{self.args.etcd}ctl", f"--endpoints={cluster.etcd_endpoint(0)}", "snapshot", "save", file]
+        return timed(lambda: execute(arguments, cluster.environment)) | {"bytes": os.path.getsize(file)}
 
     def copy_files(self) -> Report:
-        """The least that a backup by files could take."""
-        node = self.nodes[THIS]
-        copy = os.path.join(node.directory, "copy")
-        command = ["sh", "-c", 'cp -R "$0" "$1" && sync -f "$1"', os.path.join(node.directory, "node0"), copy]
-        report = timed(lambda: execute(command, node.environment)) | {"bytes": usage.disk_bytes(copy)}
+        """Measures the least time that a backup by copying the files could take."""
+        cluster = self.clusters[THIS]
+        copy = os.path.join(cluster.directory, "copy")
+        command = ["sh", "-c", 'cp -R "$0" "$1" && sync -f "$1"', os.path.join(cluster.directory, "node0"), copy]
+        report = timed(lambda: execute(command, cluster.environment)) | {"bytes": usage.disk_bytes(copy)}
         shutil.rmtree(copy)
         return report
 
     def restore(self, name: str) -> Report:
         """Restores the last file that was saved."""
-        node = self.nodes[name]
-        destroy(node)
+        cluster = self.clusters[name]
+        destroy(cluster)
 
         def until_serving() -> float:
-            peak_mib = restore(node, saved_file(node))
-            if (found := count_keys(node)) != self.keys:
+            peak_mib = restore(cluster, saved_file(cluster))
+            if (found := count_keys(cluster)) != self.keys:
                 raise checks.Failed(f"{name} has {found:,} of {self.keys:,} keys after the restore")
             return peak_mib
 
         report = timed(until_serving)
-        node.wait_idle(usage.IDLE_SECONDS_MAX)
-        return report | {"bytes": os.path.getsize(saved_file(node))}
+        cluster.wait_idle(usage.IDLE_SECONDS_MAX)
+        return report | {"bytes": os.path.getsize(saved_file(cluster))}
 
     def saves(self, names: list[str]) -> dict[tuple[str, str], Callable[[], Report]]:
         """The backup comes last, so that its file is the one to restore."""
@@ -122,15 +122,17 @@ class Stores:
     def alternate(self, cases: dict[tuple[str, str], Callable[[], Report]]) -> Reports:
         reports: Reports = {case: [] for case in cases}
         for number in range(self.args.rounds):
+            # The last round runs forward, so that the file of the last case remains for the restores.
             is_forward = (self.args.rounds - number) % 2 == 1
             for case in cases if is_forward else reversed(cases):
-                reports[case].append(report := cases[case]())
+                report = cases[case]()
+                reports[case].append(report)
                 script.say(f"  {self.keys:,} keys, {', '.join(case)}: {report['seconds']:.2f} s")
         return reports
 
 
-def saved_file(node: clusters.Cluster) -> str:
-    return os.path.join(node.directory, "saved")
+def saved_file(cluster: clusters.Cluster) -> str:
+    return os.path.join(cluster.directory, "saved")
 
 
 def timed(run: Callable[[], float]) -> Report:
@@ -148,7 +150,7 @@ def measure(args: argparse.Namespace, shape: Shape) -> dict[str, Reports]:
     found = {}
     with contextlib.ExitStack() as stack:
         stores = Stores(args, stack)
-        names = list(stores.nodes)
+        names = list(stores.clusters)
         without_other = [name for name in names if name != OTHER]
         stores.fill(keys // SMALL_DIVISOR, shape.value_bytes)
         found["a tenth of the keys"] = stores.alternate(stores.saves(without_other))
@@ -163,8 +165,8 @@ def measure(args: argparse.Namespace, shape: Shape) -> dict[str, Reports]:
 
 
 def measure_without_sha(stores: Stores, names: list[str]) -> Reports:
-    binaries = {name: stores.nodes[name].binary for name in names}
-    slower = without_sha.copy_of(stores.args.vaultdb, os.path.join(stores.nodes[THIS].directory, "vaultdb"))
+    binaries = {name: stores.clusters[name].binary for name in names}
+    slower = without_sha.copy_of(stores.args.vaultdb, os.path.join(stores.clusters[THIS].directory, "vaultdb"))
     for name in names:
         stores.restart(name, binaries[name] if name == ETCD else slower, without_sha.GO_SETTINGS)
     reports = stores.alternate(stores.saves(names))

@@ -30,7 +30,7 @@ PREFIX = "/registry/pods/"
 VALUE_BYTES_MIN = 4_000
 VALUE_BYTES_MAX = 12_000
 VALUE_BYTES_MEAN = (VALUE_BYTES_MIN + VALUE_BYTES_MAX) // 2
-# Clients, and keys in each of their writes. A transaction ends at about 512 KiB.
+# Each shape has the number of clients, and of keys in each write. A transaction ends at about 512 KiB.
 SINGLE = (64, 1)
 BULK = (4, 100)
 BACKGROUND = (2, 1)
@@ -55,7 +55,7 @@ class Huge:
         self.leader = 0
 
     def write(self, phase: str, shape: tuple[int, int], first: int, keys: int, timed: bool = False) -> Report:
-        """`timed`: ends after --seconds, even if keys remain."""
+        """With `timed`, the load ends after --seconds, even if keys remain."""
         flags = {
             "endpoint": self.cluster.etcd_endpoint(self.leader), "prefix": PREFIX, "first": first, "keys": keys,
             "connections": shape[0], "pairs": shape[1], "value-size": VALUE_BYTES_MIN, "value-size-max": VALUE_BYTES_MAX,
@@ -89,7 +89,7 @@ class Huge:
         return int(self.call(self.leader, "maintenance/status", {})["raftTerm"])
 
     def slow_syncs(self) -> int:
-        """Counts those of the leader's log since its start."""
+        """Counts the slow syncs of the leader's Raft log since the leader has started."""
         with contextlib.closing(self.cluster.connect(self.leader, clusters.START_SECONDS_MAX)) as connection:
             connection.request("GET", "/metrics")
             page = connection.getresponse().read().decode()
@@ -170,11 +170,16 @@ class Huge:
             subprocess.run(command, stdout=subprocess.DEVNULL, timeout=STEP_SECONDS_MAX, check=True)
 
     def restart_all(self) -> None:
-        self.record("first write after kill -9 of all, with the start of the containers, s", f"{self.restart(True):.2f}")
-        self.record("the same without snapshots, s", f"{self.restart(False):.2f}")
+        with_snapshots = self.restart(keeps_snapshots=True)
+        self.record("first write after kill -9 of all, with the start of the containers, s", f"{with_snapshots:.2f}")
+        without_snapshots = self.restart(keeps_snapshots=False)
+        self.record("the same without snapshots, s", f"{without_snapshots:.2f}")
 
     def restart(self, keeps_snapshots: bool) -> float:
-        """A node gives up the files of its snapshot if its disk is half full, or if most of them are outdated."""
+        """Kills and starts all nodes. Returns the seconds until the first write succeeds.
+
+        A real node lacks the files of its snapshot if its disk is half full, or if most of them are outdated.
+        """
         for node in range(NODES):
             self.cluster.kill(node)
             if not keeps_snapshots:
@@ -218,7 +223,8 @@ def main() -> None:
     arguments.number("seconds", "longest length of a measurement of single puts", 15.0, 0.1, 3600, fast=2.0)
     arguments.number("settle", "seconds without writes between a bulk load and such a measurement", 30, 0, 3600, fast=3)
     args = arguments.parse_all()
-    needed, free = DISK_FACTOR * args.gigabytes * 1e9 + DISK_RESERVE_BYTES, shutil.disk_usage(args.data).free
+    needed = DISK_FACTOR * args.gigabytes * 1e9 + DISK_RESERVE_BYTES
+    free = shutil.disk_usage(args.data).free
     if free < needed:
         raise checks.Failed(f"{args.data} has {free / 1e9:.0f} GB free and needs {needed / 1e9:.0f}: lower --gigabytes")
     lines = [

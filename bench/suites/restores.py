@@ -54,7 +54,8 @@ def restore(cluster: clusters.Cluster, source: str) -> float:
 
 
 def count_keys(cluster: clusters.Cluster) -> int:
-    """Waits until the first node answers a linearizable count of all keys."""
-    url, every_key = f"http://{cluster.etcd_endpoint(0)}/v3/kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True}
-    answer = checks.wait_until(f"{cluster.name} serves", STEP_SECONDS_MAX, lambda: clusters.ask(url, every_key), POLL_SECONDS)
-    return int(answer.get("count", 0))
+    """Waits until the first node responds to a linearizable count of all keys."""
+    url = f"http://{cluster.etcd_endpoint(0)}/v3/kv/range"
+    every_key = {"key": "AA==", "range_end": "AA==", "count_only": True}
+    response = checks.wait_until(f"{cluster.name} serves", STEP_SECONDS_MAX, lambda: clusters.ask(url, every_key), POLL_SECONDS)
+    return int(response.get("count", 0))

@@ -9,7 +9,7 @@ import checks
 import clusters
 
 GO_SETTINGS = {"GODEBUG": "cpu.sha=off"}
-# ring has no such setting. These are its functions with the instructions, and for any x86-64 processor without them.
+# The crate ring has no such setting. Its first function uses the instructions, and its second runs on any x86-64 processor.
 WITH_INSTRUCTIONS = "_sha256_block_data_order_hw"
 WITHOUT_INSTRUCTIONS = "_sha256_block_data_order_ssse3"
 JUMP = struct.Struct("<Bi")
@@ -21,7 +21,7 @@ def are_present() -> bool:
 
 
 def copy_of(binary: str, copy: str) -> str:
-    """Returns a copy of vaultdb in which the first function jumps to the second."""
+    """Returns a copy of vaultdb in which the function with the instructions jumps to the one without them."""
     symbols = [line.split() for line in output("nm", binary).splitlines()]
 
     def address(suffix: str) -> int:
@@ -32,10 +32,13 @@ def copy_of(binary: str, copy: str) -> str:
 
     source = address(WITH_INSTRUCTIONS)
     code = next(line.split() for line in output("objdump", "--section-headers", binary).splitlines() if " .text " in line)
-    code_address, code_offset = int(code[3], 16), int(code[5], 16)
+    # objdump prints the address of the section in its fourth column, and the offset in the file in its sixth.
+    code_address = int(code[3], 16)
+    code_offset = int(code[5], 16)
     shutil.copy(binary, copy)
     with open(copy, "r+b") as file:
         file.seek(source - code_address + code_offset)
+        # The target of a jump is relative to the end of the instruction.
         file.write(JUMP.pack(JUMP_OPCODE, address(WITHOUT_INSTRUCTIONS) - source - JUMP.size))
     return copy
 

@@ -22,14 +22,14 @@ from nodes import Node
 NODES = ("n0", "n1", "n2")
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS")
 POLL_SECONDS = 0.02
-# Below the kernel's range for outgoing connections.
+# The ports lie below the kernel's range for outgoing connections.
 FIRST_PORT = 13_000
-# A flag in a help text, with its value if it has one, and its aliases.
+# This matches a flag in a help text, with its value if it has one, and its aliases.
 FLAG = re.compile(r"^ +(?:(-\w), )?(--[\w-]+)(\[?[ =]<| \[<)?|\[alias(?:es)?: (--[\w-]+)", re.MULTILINE)
 
 
 def until(is_done: Callable[[Answer], bool], attempt: Callable[[], Answer], seconds: float = TIMEOUT_SECONDS) -> Answer:
-    """The first answer that is good, or the last one."""
+    """Returns the first result for which `is_done` holds, or the last one when the time is up."""
     deadline = time.monotonic() + seconds
     while not is_done(answer := attempt()) and time.monotonic() < deadline:
         time.sleep(POLL_SECONDS)
@@ -38,14 +38,15 @@ def until(is_done: Callable[[Answer], bool], attempt: Callable[[], Answer], seco
 
 class Session:
     def __init__(self, binary: Path, directory: Path) -> None:
-        self.binary, self.directory = binary, directory
+        self.binary = binary
+        self.directory = directory
         self.nodes: dict[str, Node] = {}
-        # An address of loopback that no other thread or process uses, so that the ports are free.
+        # No other thread or process uses this loopback address, so its ports are free.
         host = socket.inet_ntoa((127 << 24 | 1 << 23 | threading.get_native_id()).to_bytes(4, "big"))
         names = ["closed", *(node + port for node in NODES for port in ("", "_raft", "_etcd"))]
         self.variables = {name: f"{host}:{FIRST_PORT + number}" for number, name in enumerate(names)}
         self.variables |= {"long_key": "k" * 5_000, "large_value": "v" * 2_000, "many_pairs": json.dumps(dict.fromkeys(range(300), ""))}
-        # Nothing listens there, and nothing else can.
+        # The address `closed` refuses connections: this socket holds its port, and does not listen.
         self.closed = socket.socket()
         self.closed.bind((host, FIRST_PORT))
 
@@ -131,7 +132,10 @@ class Session:
         return Answer(words("ready" if code is None else f"exit={code}"))
 
     def _flags(self, command: list[str], environment: dict[str, str]) -> Iterator[Fact]:
-        """Of a command and all below it. A flag that takes a value ends with `=`. One that may take a value appears in both forms."""
+        """Yields the flags of a command and its subcommands.
+
+        A flag that takes a value ends with `=`. One that may take a value appears in both forms.
+        """
         text = self._execute([*command, "--help"], environment).stdout.decode()
         group = " ".join(["vaultdb", *command])
         for short, long, value, alias in FLAG.findall(text):
@@ -141,7 +145,10 @@ class Session:
             yield from self._flags([*command, name], environment)
 
     def _settings(self, assignments: list[str], environment: dict[str, str]) -> Answer:
-        """Whether a file, and variables, may have these values. Flags are checked last, so an invalid one tells without starting a node."""
+        """Reports whether a node accepts these values in a file, and in variables.
+
+        A node checks its flags last. So if it complains about an invalid flag, it has accepted the values, and does not start.
+        """
         (self.directory / "settings.toml").write_text("\n".join(assignments))
         variables = {}
         for key, _, value in (assignment.partition(" = ") for assignment in assignments):
@@ -155,7 +162,7 @@ class Session:
 
 
 def _subcommands(help_text: str, command: list[str]) -> list[str]:
-    """Release 0.1.0 has those of the top level only in its usage lines."""
+    """Release 0.1.0 names its top-level commands only in its usage lines."""
     listed = "".join(re.findall(r"^Commands.*:\n((?: .*\n)+)", help_text, re.MULTILINE))
     names = re.findall(r"^  (\w+)", listed, re.MULTILINE)
     if not listed and not command:
@@ -164,7 +171,7 @@ def _subcommands(help_text: str, command: list[str]) -> list[str]:
 
 
 def _of_command(ended: subprocess.CompletedProcess[bytes]) -> Answer:
-    """Of text, scripts can rely on the labels of lines like `revision: 7`."""
+    """Returns the facts of a command's output. In plain text, scripts can rely only on the labels of lines like `revision: 7`."""
     text = ended.stdout.decode(errors="replace")
     if text.startswith(("{", "[")):
         answer = of_json_lines(text)

@@ -18,7 +18,7 @@ describe_files() {
     list_files "$@" | xargs --null --no-run-if-empty stat --format %A
 }
 
-# The times of change also tell of an edit that was taken back.
+# Unlike the contents of the files, their times of change also reveal an edit that was undone.
 describe_edits() { list_files . | xargs --null --no-run-if-empty stat --format '%n %z' | digest; }
 
 # The scripts pin the versions of all other programs that they download.
@@ -43,7 +43,7 @@ has_passed() { [[ -z "${CI:-}" && -z "${STEPS:-}" ]] && cache_has "$1"; }
 
 forget_passes() { rm -f "$CACHE/passed-$1@"* 2>/dev/null || true; }
 
-# remember_pass NAME ENTRY: the entry is that from before the step. It describes what was tested only if nothing has changed since.
+# remember_pass NAME ENTRY: ENTRY was computed before the step. It describes what was tested only if nothing has changed since.
 remember_pass() {
     if [[ "$(describe_edits)" == "$EDITS_AT_START" && "$(entry_of_pass "$1")" == "$2" ]]; then cache_store "$2" . </dev/null; fi
 }

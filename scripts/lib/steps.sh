@@ -82,7 +82,7 @@ run_after() {
     run_unless_passed "${@:2}"
 }
 
-# passed_steps.sh replaces these, to remember the steps that have passed.
+# passed_steps.sh replaces these four functions, to remember the steps that have passed.
 entry_of_pass() { false; }
 has_passed() { false; }
 forget_passes() { true; }
@@ -154,7 +154,7 @@ check_step_names() {
     done
 }
 
-# lines_of SUFFIX: prints that file of all steps.
+# lines_of SUFFIX: prints the result files with this suffix, of all steps.
 lines_of() { find "$RESULTS" -name "*.$1" -print0 | sort --zero-terminated | xargs --null --no-run-if-empty cat; }
 
 report_failures() {
