@@ -305,7 +305,10 @@ async fn stop<T>(
     };
     match timeout(SHUTDOWN_TIMEOUT, stop).await {
         Ok(()) => outcome,
-        Err(_) => Err(Failure::Other(format!("did not stop within {SHUTDOWN_TIMEOUT:?}, so the node exits without finishing its shutdown: check whether its disk hangs"))),
+        Err(_) => Err(Failure::Other(format!(
+            "did not stop within {SHUTDOWN_TIMEOUT:?}, so the node exits without finishing its shutdown: \
+             check whether its disk hangs"
+        ))),
     }
 }
 

@@ -151,7 +151,7 @@ pub struct Identity {
 pub enum IdentityError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("the data directory belongs to node \"{found}\", not to \"{asked}\"")]
+    #[error("the data directory belongs to node \"{found}\", not to \"{asked}\": give -id {found}, or another directory")]
     OtherName { found: String, asked: String },
 }
 

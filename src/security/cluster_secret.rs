@@ -69,7 +69,10 @@ fn missing_file(file: &Path) -> Failure {
         is_base64 && name.len() >= CLUSTER_SECRET_BYTES_MIN && (name.ends_with('=') || !name.contains('/'));
     Failure::usage(match may_be_secret {
         true => "the cluster secret file does not exist, and its name looks like a secret: give a file that contains it".into(),
-        false => format!("the cluster secret file {name} does not exist: copy it from another node, or create one for a new cluster with `openssl rand -base64 32`"),
+        false => format!(
+            "the cluster secret file {name} does not exist: copy it from another node, or create one for a new cluster \
+             with `openssl rand -base64 32`"
+        ),
     })
 }
 

@@ -284,7 +284,9 @@ pub(super) async fn wait_for_version(
 ) -> Result<(), WriteError> {
     if state.replica().is_some() && state.options.cluster_secrets.is_none() && !state.options.mode.is_etcd() {
         return Err(WriteError::Refused {
-            reason: format!("this cluster has no security, so it has no {feature}"),
+            reason: format!(
+                "this cluster has no security, so it has no {feature}: see docs/operate/security.md"
+            ),
         });
     }
     require_version(state, (feature, needed), deadline).await

@@ -106,7 +106,9 @@ impl Survivor {
         };
         match &known {
             None if !["rocksdb", "snapshots", HOME].iter().any(|part| has_files(&data_dir.join(part))) => {
-                return Err(refused("it has no data of a cluster"))
+                return Err(refused(
+                    "it has no data of a cluster: give the data directory of a surviving node",
+                ))
             }
             Some(known) if known.node_id.is_none() => {
                 return Err(refused("its node has never joined a cluster"))

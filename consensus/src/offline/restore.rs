@@ -57,7 +57,7 @@ pub fn restore(
 ) -> Result<Restored, OfflineError> {
     if let Some(found) = contents(&plan.data_dir)?.first() {
         return Err(OfflineError::Refused(format!(
-            "the data directory \"{}\" is not empty: it holds {}",
+            "the data directory \"{}\" is not empty: it holds {}. Give a new or empty directory",
             plan.data_dir.display(),
             found.file_name().to_string_lossy().escape_debug()
         )));

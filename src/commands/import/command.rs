@@ -90,7 +90,7 @@ impl ImportArgs {
             metadata if metadata.is_file() && !self.dry_run && !self.is_update() => {
                 self.import_file(cluster, file).await
             }
-            metadata if metadata.is_dir() => Err(self.failure("it is a directory")),
+            metadata if metadata.is_dir() => Err(self.failure("it is a directory: give one file")),
             _ => self.read_once(cluster, file).await,
         }
     }

@@ -53,7 +53,12 @@ impl EtcdArgs {
         let bounds = KeyBounds::prefix(self.prefix.as_deref().unwrap_or_default().as_bytes());
         let failed = |error: String| Failure::Other(format!("{url}: {error}"));
         let opened = EtcdRange::open(url, &credentials, bounds).await;
-        let mut range = opened.map_err(|error| failed(stopped_after(0, error)))?;
+        let mut range = opened.map_err(|error| {
+            failed(format!(
+                "{}. Check that etcd runs at this URL, and the --etcd-* flags",
+                stopped_after(0, error)
+            ))
+        })?;
         let Counts { imported, skipped } =
             self.copy(&mut range, added_prefix, cluster).await.map_err(failed)?;
         if skipped > 0 {

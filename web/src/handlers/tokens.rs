@@ -173,7 +173,10 @@ pub(crate) fn cluster_secret(worker: &Worker) -> Result<Reply, Problem> {
 fn security(worker: &Worker) -> Result<&WebSecurity, Problem> {
     let security = worker.shared.options.security.as_ref();
     security.ok_or_else(|| {
-        let reason = if worker.node.mode().is_etcd() { "runs in etcd mode" } else { "has no security" };
-        Problem::new(Code::Conflict, format!("this cluster {reason}, so it has no access tokens"))
+        let detail = match worker.node.mode().is_etcd() {
+            true => "this cluster runs in etcd mode, so it has no access tokens: create users with etcdctl",
+            false => "this cluster has no security, so it has no access tokens: see docs/operate/security.md",
+        };
+        Problem::new(Code::Conflict, detail)
     })
 }

@@ -224,8 +224,9 @@ fn refusal(outcome: UserOutcome) -> Problem {
 fn require_security(worker: &Worker) -> Result<(), Problem> {
     match worker.has_users() {
         true => Ok(()),
-        false => {
-            Err(Problem::new(Code::Conflict, "this cluster has no security, so it has no users or roles"))
-        }
+        false => Err(Problem::new(
+            Code::Conflict,
+            "this cluster has no security, so it has no users or roles: see docs/operate/security.md",
+        )),
     }
 }
