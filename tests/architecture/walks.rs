@@ -39,14 +39,18 @@ fn section<'a>(page: &'a str, heading: &str) -> &'a str {
 
 /// Returns the items of the numbered lists in a section, each with its indented lines.
 fn steps(section: &str) -> Vec<String> {
-    let mut steps: Vec<String> = Vec::new();
-    for line in section.lines() {
+    let mut steps = Vec::new();
+    let mut lines = section.lines().peekable();
+    while let Some(line) = lines.next() {
         let begins_step = line.split_once(". ").is_some_and(|(number, _)| number.parse::<u32>().is_ok());
-        if begins_step {
-            steps.push(line.to_owned());
-        } else if line.starts_with(' ') {
-            steps.last_mut().expect("only steps have indented lines").push_str(line);
+        if !begins_step {
+            continue;
         }
+        let mut step = line.to_owned();
+        while let Some(indented) = lines.next_if(|line| line.starts_with(' ')) {
+            step.push_str(indented);
+        }
+        steps.push(step);
     }
     steps
 }
@@ -137,7 +141,10 @@ fn checker_finds_functions_and_rejects_missing_ones() {
     };
     let found = mentions("`A::b` in\n   `c/d.rs` sends `Submit` to `raft`, and `e` reads `f.rs`.");
     assert_eq!(found, [mention("A::b", Some("c/d.rs")), mention("e", None)]);
-    assert_eq!(steps("Text.\n\n9. One\n   more.\n10. Two\n\nText."), ["9. One   more.", "10. Two"]);
+    assert_eq!(
+        steps("Text.\n\n9. One\n   more.\n10. Two\n\n- Other\n  text."),
+        ["9. One   more.", "10. Two"]
+    );
     let source = "fn a() {} impl<T> B for C<T> { fn d() {} } mod tests { fn e() {} }";
     assert_eq!(functions(source), ["a", "C::d"]);
     assert!(is_defined("is_defined", file!()));

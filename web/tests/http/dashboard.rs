@@ -36,7 +36,8 @@ fn node<'a>(view: &'a Value, name: &str) -> &'a Value {
 fn report(started_ms: u64, seqs: &[u64]) -> Value {
     let events: Vec<Value> = seqs.iter().map(|seq| json!({"seq": seq, "what": "failed"})).collect();
     json!({"node": "node1", "started_ms": started_ms, "fault_injection": false,
-        "status": {"node": {"state": "follower"}}, "resources": {}, "figures": [], "minute_figures": [], "events": events})
+        "status": {"node": {"state": "follower"}}, "resources": {}, "figures": [], "minute_figures": [], "events": events,
+        "findings": []})
 }
 
 /// The page loads nothing and runs only its own script.

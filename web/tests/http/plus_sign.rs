@@ -56,7 +56,7 @@ fn a_read_of_an_encoded_value_takes_the_other_meaning_if_only_that_has_keys() {
     assert_eq!(first_value(&server, "prefix=me+tag%2F"), (json!("plus"), Some("plus")));
     assert_eq!(first_value(&server, "%70refix=two++spaces%2F"), (json!("spaces"), Some("space")));
     assert_eq!(first_value(&server, "prefix=my+app/"), (Value::Null, Some("plus")), "a typed plus stays one");
-    assert_eq!(server.get("/v1/history?key=me+tag%2Fx").ok()["versions"][0]["value"], "plus");
+    assert_eq!(server.get("/v1/history?key=me+tag%2Fx").ok()["versions"][0]["state"]["value"], "plus");
     server.delete("/v1/kv/me+tag/x").ok();
     let revision = &written["revision"];
     assert_eq!(first_value(&server, &format!("prefix=me+tag%2F&revision={revision}")).0, "plus");
