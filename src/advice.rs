@@ -63,7 +63,8 @@ fn for_code(code: &str) -> Option<&'static str> {
         "internal" => "The node's log has the reason",
         "wrong_cluster" => "Give only the nodes of one cluster in --endpoints",
         "out_of_space" => {
-            "Delete keys, or add space to that disk: see docs/operate/troubleshooting.md, \"A disk is full\""
+            "Add space to that disk, or delete keys unless `vaultdb status` says that the node stores no writes: \
+             see docs/operate/troubleshooting.md, \"A disk is full\""
         }
         "compacted" => "Use a later revision or time. Only a backup still has the earlier ones",
         "future_revision" => "Give a revision up to the current one",

@@ -307,7 +307,7 @@ async fn stop<T>(
         Ok(()) => outcome,
         Err(_) => Err(Failure::Other(format!(
             "did not stop within {SHUTDOWN_TIMEOUT:?}, so the node exits without finishing its shutdown: \
-             check whether its disk hangs"
+             no acknowledged write is lost, but check whether its disk is full or hangs"
         ))),
     }
 }

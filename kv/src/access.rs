@@ -142,7 +142,7 @@ impl fmt::Display for Need<'_> {
             Need::Operator | Need::Compact | Need::ListLeases => {
                 f.write_str("operating the cluster (operator)")
             }
-            Need::Admin => f.write_str("managing tokens (admin)"),
+            Need::Admin => f.write_str("managing tokens, users and settings (admin)"),
             Need::Join | Need::ClusterSecret => f.write_str("joining the cluster (join)"),
         }
     }

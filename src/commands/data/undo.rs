@@ -371,7 +371,8 @@ impl UndoArgs {
 
 fn unfinished(failure: &Failure, total: &UndoReport, again: &str, keeping_flag: &str) -> Failure {
     Failure::Other(format!(
-        "part {}: {failure}\nto try the rest again: {again}\nwithout {keeping_flag}, it also undoes the newer changes",
+        "part {}: {failure}\nto try the rest again: {again}\nwithout {keeping_flag}, it also undoes the newer changes; \
+         to keep one of those, undo the other keys with --key or with longer prefixes",
         total.parts.len() + 1
     ))
 }

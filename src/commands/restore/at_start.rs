@@ -19,9 +19,12 @@ use crate::etcd_layout::Layout;
 use crate::failure::Failure;
 
 /// Follows errors that may name a flag of `vaultdb restore`.
-const FLAGS_OF_A_NODE: &str = " (for a node: --restore-identity, --restore-to, --restore-cluster)";
+const FLAGS_OF_A_NODE: &str =
+    "\nA node has other names for these flags: give --restore-identity for --identity, --restore-to for --to, \
+     and --restore-cluster for --cluster";
 const VARIABLES: &str =
-    " (in etcd mode: VAULTDB_RESTORE_IDENTITY, VAULTDB_RESTORE_TO, VAULTDB_RESTORE_CLUSTER)";
+    "\nIn etcd mode, these flags are variables: set VAULTDB_RESTORE_IDENTITY for --identity, VAULTDB_RESTORE_TO for --to, \
+     and VAULTDB_RESTORE_CLUSTER for --cluster";
 
 #[derive(Debug)]
 struct RestoreAtStart {
