@@ -66,9 +66,9 @@ fn for_code(code: &str) -> Option<&'static str> {
             "Add space to that disk, or delete keys unless `vaultdb status` says that the node stores no writes: \
              see docs/operate/troubleshooting.md, \"A disk is full\""
         }
-        "compacted" => "Use a later revision or time. Only a backup still has the earlier ones",
+        "compacted" => "Use a later revision or time, which skips the changes before it. Only a backup still has those",
         "future_revision" => "Give a revision up to the current one",
-        "precondition_failed" => "Read the key again: `vaultdb get KEY --output json` shows its revision",
+        "precondition_failed" => "Read the key again: if it exists, `vaultdb get KEY --output json` shows its revision",
         "value_too_large" => "Split the value, or raise value_bytes_max on the nodes",
         "not_an_integer" => "Use another key, or set this one to a number with `vaultdb put`",
         "lease_not_found" => "Get a new one with `vaultdb lease grant`",
@@ -86,7 +86,7 @@ fn for_tls(failure: TlsFailure) -> &'static str {
             "Give the file <data-dir>/ca.pem of this node with --tls-ca or VAULTDB_TLS_CA"
         }
         TlsFailure::InvalidCertificate => {
-            "Use a name that the certificate has, or add the name to the node with --allowed-host. Also check the clock and --tls-ca"
+            "Use a name that the certificate has, or add the name: with --allowed-host, or in the file of --tls-cert if the node has one. Also check the clock and --tls-ca"
         }
         TlsFailure::NoTls => "To connect without TLS, leave out --tls-ca and VAULTDB_TLS_CA",
     }

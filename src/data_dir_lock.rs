@@ -43,7 +43,7 @@ pub enum LockError {
     #[error("cannot lock the data directory \"{}\": {source}{}", path.display(), advice(path, source))]
     Lock { path: PathBuf, source: io::Error },
     #[error(
-        "the data directory \"{}\" is in use by another vaultdb{}: stop that process first, or give another directory",
+        "the data directory \"{}\" is in use by another vaultdb{}: give another directory, or stop that process if you mean to work on its data",
         path.display(),
         holder(*pid)
     )]

@@ -154,9 +154,10 @@ impl Copying {
     /// Returns why the copy or move has failed as a whole, if it has.
     pub fn shortfall(&self) -> Option<Shortfall> {
         let Sums { keys, leased, missing } = self.sums?;
-        // A move that has taken a key goes on, because a stop would leave the folder split. Leased keys alone show no other client.
-        let has_only_skipped_leases = leased > 0 && missing.unwrap_or(0) == 0;
-        if self.kind == CopyKind::Move && keys == 0 && !has_only_skipped_leases {
+        // A move stops only while it has taken no key, because a later stop would leave the folder split. The batches may also have
+        // taken none because their keys had leases, which is no reason to stop.
+        let has_found_keys_gone = leased == 0 || missing.is_some_and(|missing| missing > 0);
+        if self.kind == CopyKind::Move && keys == 0 && has_found_keys_gone {
             return Some(Shortfall::Overtaken);
         }
         if self.next.is_some() {

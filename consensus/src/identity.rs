@@ -151,7 +151,7 @@ pub struct Identity {
 pub enum IdentityError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("the data directory belongs to node \"{found}\", not to \"{asked}\": give -id {found}, or another directory")]
+    #[error("the data directory belongs to node \"{found}\", not to \"{asked}\". If this is the own directory of {found}, and not a copy, give -id {found}. A new node needs an empty directory")]
     OtherName { found: String, asked: String },
 }
 

@@ -26,7 +26,7 @@ use crate::cluster_guard::{refuse_withdrawn_lease, ClusterGuard};
 use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::dashboard::{node_report, page};
-use crate::handlers::ambiguity::Ambiguities;
+use crate::handlers::ambiguity::{self, refuse_ambiguous};
 use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
@@ -86,7 +86,7 @@ impl Router {
         let cluster_guard = ClusterGuard::of(&http, route, &self.worker.node);
         let query = http.uri().query();
         let mut ignored = Ignored::default();
-        let mut ambiguities = Ambiguities::find(route, verb, query);
+        let has_plus = ambiguity::has_plus(query);
         let answer = async {
             refuse_foreign(&self.worker.shared, route, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
@@ -103,16 +103,13 @@ impl Router {
                 self.worker.check_serves(route)?;
                 Ignored::find(route, verb, query).map(|found| ignored = found)
             };
-            let refused = |refusal: Problem| if verb.is_read() { refusal } else { refusal.of_write() };
-            admit.await.map_err(refused)?;
-            let mut call = Call { http: &http, route, verb, raw_key, query, started, caller: &caller };
-            let settled_query;
-            if !ambiguities.is_empty() {
-                // The box keeps the futures of other requests small.
-                settled_query = Box::pin(ambiguities.settle(&self.worker, call)).await.map_err(refused)?;
-                call.query = Some(&settled_query);
-            }
+            admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
+            let call = Call { http: &http, route, verb, raw_key, started, caller: &caller };
             if !verb.is_read() {
+                if has_plus {
+                    // The box keeps the futures of other requests small.
+                    Box::pin(refuse_ambiguous(&self.worker, call)).await.map_err(Problem::of_write)?;
+                }
                 return self.change(call, payload).await;
             }
             // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
@@ -133,7 +130,9 @@ impl Router {
             guard.name_cluster(response.headers_mut());
         }
         ignored.name_in(response.headers_mut());
-        ambiguities.warn(response.headers_mut());
+        if has_plus {
+            ambiguity::warn(route, verb, query, response.headers_mut());
+        }
         if over_limit.is_some() || ends_connection(&http, &caller, response.status()) {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
@@ -165,7 +164,8 @@ impl Router {
     }
 
     async fn wait_and_read(&self, call: Call<'_>) -> Result<Reply, Problem> {
-        let query = call.query.filter(|_| matches!(call.route, Route::Key | Route::Kv | Route::List));
+        let query =
+            call.http.uri().query().filter(|_| matches!(call.route, Route::Key | Route::Kv | Route::List));
         let read = |call| self.read(call);
         match find_changed_since(query)? {
             // Boxed, so that the futures of other requests stay small.

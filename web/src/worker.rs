@@ -85,8 +85,6 @@ pub(crate) struct Call<'a> {
     pub(crate) verb: Verb,
     /// The key, id or name in the path, still encoded.
     pub(crate) raw_key: &'a str,
-    /// Unlike the query of `http`, this one has no `+` that stands for a space in a key.
-    pub(crate) query: Option<&'a str>,
     pub(crate) started: Instant,
     pub(crate) caller: &'a Caller,
 }
@@ -97,7 +95,7 @@ impl Call<'_> {
     }
 
     pub(crate) fn params(&self) -> Result<Params, Problem> {
-        Params::parse(self.query)
+        Params::parse(self.http.uri().query())
     }
 
     pub(crate) fn deadline(&self, worker: &Worker, params: &Params) -> Instant {

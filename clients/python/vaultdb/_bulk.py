@@ -26,9 +26,10 @@ async def copy(nodes: Nodes, path: str) -> int:
         # The count is null after a compaction. Releases before 0.9.0 do not send it.
         can_tell = can_tell and batch.get("missing") is not None
         missing += batch.get("missing") or 0
-        # A move that has taken a key goes on, because a stop would leave the folder split. Leased keys alone show no other client.
-        has_only_skipped_leases = leased > 0 and missing == 0
-        if is_move and keys == 0 and not has_only_skipped_leases:
+        # A move stops only while it has taken no key, because a later stop would leave the folder split. The batches may also have
+        # taken none because their keys had leases, which is no reason to stop.
+        has_found_keys_gone = leased == 0 or missing > 0
+        if is_move and keys == 0 and has_found_keys_gone:
             raise NotApplied("nothing was moved, because another client is changing this folder: wait for it, and try again", "conflict")
     done = f"{'moved' if is_move else 'copied'} only {keys} of {expected} keys"
     # The batches count no key that was created after the dry run, so equal counts prove that none is missing.

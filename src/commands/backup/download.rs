@@ -112,7 +112,7 @@ impl Nodes {
 fn interrupted(error: ClientError) -> Failure {
     Failure::Other(format!(
         "the backup is not saved, because its download was interrupted: {error}. Check the node's log and the network, \
-         and run the command again"
+         and run the command again. If the node was only slow, raise --timeout"
     ))
 }
 

@@ -260,7 +260,7 @@ fn spawn(command: &mut Command, input: Option<PipeReader>) -> io::Result<Pid> {
 pub fn not_started(program: &OsStr, error: &io::Error) -> Failure {
     let advice = match error.kind() {
         io::ErrorKind::NotFound => {
-            Some("Check its name and PATH; a program in this directory needs ./ before its name")
+            Some("Check its name and PATH; a program in this directory needs ./ before its name. For a script, check its #! line")
         }
         io::ErrorKind::PermissionDenied => Some("Check that it is an executable file"),
         _ => None,

@@ -67,7 +67,7 @@ pub(crate) async fn report(
     history: &TrafficHistory,
     call: Call<'_>,
 ) -> Result<Reply, Problem> {
-    let known = Known::parse(call.query)?;
+    let known = Known::parse(call.http.uri().query())?;
     let status = worker.node.status().await;
     let report = NodeReport::new(worker, history, known, status);
     Ok(Reply::json(&report).at(report.status.store.revision))

@@ -1,105 +1,55 @@
-//! Settles what each `+` in a query means before a handler sees it, and warns the client of the choice.
+//! Warns of each `+` that could mean a plus or a space, and refuses a change that could hit the wrong keys.
 //!
-//! Invariant: a change never takes the less likely meaning, and is refused if that meaning selects keys.
+//! Invariant: no change goes ahead on one reading while the other reading would change keys to which the caller has rights.
 
 use std::time::Instant;
 
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use vaultdb_actors::{read_history, History, ScanFrom};
-use vaultdb_kv::{Consistency, Freshness, KeyBounds, ListQuery, Need, PageRequest, Revision};
+use vaultdb_kv::{Consistency, KeyBounds, ListQuery, Need, PageRequest, Revision};
 
 use crate::problem::Problem;
 use crate::request::history_query::HistoryParams;
 use crate::request::key_path::echo;
-use crate::request::plus_sign::{may_be_form_encoded, Meaning};
-use crate::request::query::{decode, raw_pairs};
+use crate::request::plus_sign::{plus_means_space, Readings};
+use crate::request::query::{find, find_readings};
 use crate::route::{Route, Verb};
 use crate::worker::{Call, Worker};
 
 const VAULT_WARNING: HeaderName = HeaderName::from_static("vault-warning");
 const ADVICE: &str = "send a space as %20, and a plus as %2B";
 
-/// The parameters of a request that name keys and have a `+`. Each is listed once; handlers refuse a repeated parameter.
-pub(crate) struct Ambiguities<'a>(Vec<Ambiguity<'a>>);
-
-struct Ambiguity<'a> {
-    name: &'static str,
-    /// The value is still percent-encoded.
-    value: &'a str,
-    meaning: Meaning,
+/// Returns whether a query has a `+`. Other requests need neither the check nor the warning.
+pub(crate) fn has_plus(query: Option<&str>) -> bool {
+    query.is_some_and(|query| query.contains('+'))
 }
 
-impl<'a> Ambiguities<'a> {
-    pub(crate) fn find(route: Route, verb: Verb, query: Option<&'a str>) -> Self {
-        if !query.is_some_and(|query| query.contains('+')) {
-            return Self(Vec::new());
-        }
-        let find = |name| {
-            let (_, value) =
-                raw_pairs(query).find(|(given, value)| is_named(given, name) && value.contains('+'))?;
-            Some(Ambiguity { name, value, meaning: Meaning::likely(value) })
-        };
-        Self(route.parameters(verb).filter(|name| names_keys(route, name)).filter_map(find).collect())
-    }
+/// Returns the parameters of a route whose values are keys or parts of keys.
+fn key_parameters(route: Route, verb: Verb) -> impl Iterator<Item = &'static str> {
+    route.parameters(verb).filter(move |name| match *name {
+        "key" | "prefix" | "start" | "end" | "separator" | "text" => true,
+        "to" => matches!(route, Route::Copy | Route::Move),
+        "after" => matches!(route, Route::Copy | Route::Move | Route::Diff | Route::Undo),
+        _ => false,
+    })
+}
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the query for the handler, in which each remaining `+` of these parameters is a plus.
-    ///
-    /// # Errors
-    /// 400 `invalid_parameter` for a change whose other meaning selects keys, and the errors of a read.
-    pub(crate) async fn settle(&mut self, worker: &Worker, call: Call<'_>) -> Result<String, Problem> {
-        let lookup = Lookup::new(worker, call)?;
-        let _permit = worker.admit_read(&call.params()?)?;
-        // A search matches both meanings of its text.
-        for ambiguity in self.0.iter_mut().filter(|ambiguity| ambiguity.name != "text") {
-            let Ambiguity { name, value, meaning } = *ambiguity;
-            let likely = meaning.decode(name, value)?;
-            let other = meaning.other().decode(name, value)?;
-            if !call.verb.is_read() {
-                if lookup.selects_keys(name, &other).await? {
-                    let reason = format!("could mean {} or {}: {ADVICE}", echo(&likely), echo(&other));
-                    return Err(Problem::parameter(name, reason));
-                }
-                continue;
-            }
-            // Release 0.7.0 read such a value with a plus, and 0.8.0 with a space. Only the keys tell which one a program relies on.
-            if may_be_form_encoded(value)
-                && !lookup.selects_keys(name, &likely).await?
-                && lookup.selects_keys(name, &other).await?
-            {
-                ambiguity.meaning = meaning.other();
-            }
-        }
-        Ok(self.escape_spaces(call.query))
-    }
-
-    fn escape_spaces(&self, query: Option<&str>) -> String {
-        let has_spaces = |given: &str| {
-            self.0
-                .iter()
-                .any(|one| one.meaning == Meaning::Space && one.name != "text" && is_named(given, one.name))
-        };
-        let pairs = raw_pairs(query).map(|(name, value)| match has_spaces(name) {
-            true => format!("{name}={}", value.replace('+', "%20")),
-            false => format!("{name}={value}"),
-        });
-        pairs.collect::<Vec<_>>().join("&")
-    }
-
-    pub(crate) fn warn(&self, headers: &mut HeaderMap) {
-        if self.is_empty() {
-            return;
-        }
-        let describe = |Ambiguity { name, meaning, .. }: &Ambiguity<'_>| match meaning {
-            _ if *name == "text" => format!("the + in {name} matches both a plus and a space"),
-            Meaning::Plus => format!("the + in {name} was read as a plus"),
-            Meaning::Space => format!("the + in {name} was read as a space"),
-        };
-        let warning = format!("{}: {ADVICE}", self.0.iter().map(describe).collect::<Vec<_>>().join(", and "));
+/// Adds a header that says how each `+` was read.
+pub(crate) fn warn(route: Route, verb: Verb, query: Option<&str>, headers: &mut HeaderMap) {
+    let describe = |name: &'static str| {
+        let read = |value: &str| Ok(value.contains('+').then(|| plus_means_space(value)));
+        // A malformed query has got an error, and needs no warning.
+        let is_space = find(query, name, read).ok().flatten().flatten()?;
+        Some(match (name, is_space) {
+            ("text", _) => "the + in text matches both a plus and a space".to_owned(),
+            (_, true) => format!("the + in {name} was read as a space"),
+            (_, false) => format!("the + in {name} was read as a plus"),
+        })
+    };
+    let sentences: Vec<String> = key_parameters(route, verb).filter_map(describe).collect();
+    if !sentences.is_empty() {
+        let warning = format!("{}: {ADVICE}", sentences.join(", and "));
         headers.insert(
             VAULT_WARNING,
             HeaderValue::try_from(warning).expect("the names of parameters are ASCII"),
@@ -107,77 +57,74 @@ impl<'a> Ambiguities<'a> {
     }
 }
 
-fn is_named(encoded: &str, name: &str) -> bool {
-    decode(encoded).is_ok_and(|decoded| decoded == name)
+/// Checks a request that is not a read, before its handler runs.
+///
+/// # Errors
+/// 400 `invalid_parameter` if the other reading of a parameter selects keys, and the errors of a read.
+pub(crate) async fn refuse_ambiguous(worker: &Worker, call: Call<'_>) -> Result<(), Problem> {
+    // A quota must be removable by the name under which it was set, whichever keys have been written since.
+    if (call.route, call.verb) == (Route::Quotas, Verb::Delete) {
+        return Ok(());
+    }
+    for name in key_parameters(call.route, call.verb) {
+        let Some(Readings { chosen, other: Some(other) }) = find_readings(call.http.uri().query(), name)?
+        else {
+            continue;
+        };
+        if selects_keys(worker, call, name, &other).await? {
+            let reason = format!("could mean {} or {}: {ADVICE}", echo(&chosen), echo(&other));
+            return Err(Problem::parameter(name, reason));
+        }
+    }
+    Ok(())
 }
 
-fn names_keys(route: Route, name: &str) -> bool {
-    match name {
-        "key" | "prefix" | "start" | "end" | "separator" | "text" => true,
-        "to" => matches!(route, Route::Copy | Route::Move),
-        "after" => matches!(route, Route::Copy | Route::Move | Route::Diff | Route::Undo),
-        _ => false,
+/// Returns whether the request would take or change keys if the parameter `name` had this value.
+async fn selects_keys(worker: &Worker, call: Call<'_>, name: &str, value: &Bytes) -> Result<bool, Problem> {
+    let query = call.http.uri().query();
+    // With `key`, the target of a copy is a single key, too.
+    let is_one_key = find_readings(query, "key")?.is_some();
+    let bounds = if is_one_key { KeyBounds::only(value) } else { KeyBounds::prefix(value) };
+    // A refusal would reveal that keys exist where the caller has no rights.
+    if !call.caller.may(&Need::ReadRange(&bounds)) && !call.caller.may(&Need::WriteRange(&bounds)) {
+        return Ok(false);
+    }
+    let params = call.params()?;
+    let deadline = call.deadline(worker, &params);
+    let _permit = worker.shared.edge.admission.admit()?;
+    match (call.route, name) {
+        // The keys of an undo need not exist now, because the usual reason for an undo is that they were deleted.
+        (Route::Undo, "prefix") => {
+            let range = HistoryParams { prefix: Some(value.clone()), ..HistoryParams::parse(query)? };
+            has_differences(worker, range, deadline).await
+        }
+        // A copy may take its source from an earlier revision.
+        (Route::Copy, "key" | "prefix") => has_keys(worker, bounds, params.revision, deadline).await,
+        _ => has_keys(worker, bounds, None, deadline).await,
     }
 }
 
-/// Looks for the keys that a request would read or change if a parameter had a certain value.
-struct Lookup<'a> {
-    worker: &'a Worker,
-    call: Call<'a>,
-    freshness: Freshness,
-    /// The request reads this state instead of the current one.
+async fn has_keys(
+    worker: &Worker,
+    bounds: KeyBounds,
     revision: Option<Revision>,
     deadline: Instant,
+) -> Result<bool, Problem> {
+    let query =
+        ListQuery { within: Some([bounds].into()), revision, keys_only: true, ..ListQuery::default() };
+    let request = PageRequest { query, after: None, items_max: 1, bytes_max: 0, encode: |_, _| () };
+    let (_, page) =
+        worker.node.scan(ScanFrom::Now(Consistency::Linearizable.into()), request, deadline).await?;
+    Ok(page.items > 0)
 }
 
-impl<'a> Lookup<'a> {
-    fn new(worker: &'a Worker, call: Call<'a>) -> Result<Self, Problem> {
-        let params = call.params()?;
-        let freshness = match call.route.reads_state(call.verb) {
-            true => params.freshness(worker.shared.options.read_consistency)?,
-            false => Consistency::Linearizable.into(),
-        };
-        let revision =
-            params.revision.filter(|_| matches!(call.route, Route::List | Route::Search | Route::Copy));
-        Ok(Self { worker, call, freshness, revision, deadline: call.deadline(worker, &params) })
-    }
-
-    async fn selects_keys(&self, name: &str, value: &Bytes) -> Result<bool, Problem> {
-        // With `key`, the target of a copy is a single key, too.
-        let is_one_key = raw_pairs(self.call.query).any(|(given, _)| is_named(given, "key"));
-        let bounds = if is_one_key { KeyBounds::only(value) } else { KeyBounds::prefix(value) };
-        // The outcome must not reveal that keys exist where the caller has no rights.
-        let may_write = !self.call.verb.is_read() && self.call.caller.may(&Need::WriteRange(&bounds));
-        if !may_write && !self.call.caller.may(&Need::ReadRange(&bounds)) {
-            return Ok(false);
+async fn has_differences(worker: &Worker, range: HistoryParams, deadline: Instant) -> Result<bool, Problem> {
+    let read = move |history: &History<'_>| match range.resolve(history)? {
+        Ok((revisions, _)) => {
+            let (differences, has_more) = history.diff(&range.all_keys(), revisions.from, revisions.to, 1)?;
+            Ok(Ok(has_more || !differences.is_empty()))
         }
-        match (self.call.route, name) {
-            (Route::Undo | Route::Diff, "prefix") => self.has_differences(value).await,
-            // A copy writes its target now, whichever revision it reads.
-            (_, "to") => self.has_keys(bounds, None).await,
-            _ => self.has_keys(bounds, self.revision).await,
-        }
-    }
-
-    async fn has_keys(&self, bounds: KeyBounds, revision: Option<Revision>) -> Result<bool, Problem> {
-        let query =
-            ListQuery { within: Some([bounds].into()), revision, keys_only: true, ..ListQuery::default() };
-        let request = PageRequest { query, after: None, items_max: 1, bytes_max: 0, encode: |_, _| () };
-        let (_, page) = self.worker.node.scan(ScanFrom::Now(self.freshness), request, self.deadline).await?;
-        Ok(page.items > 0)
-    }
-
-    /// The keys of an undo need not exist now, because the usual reason for an undo is that they were deleted.
-    async fn has_differences(&self, prefix: &Bytes) -> Result<bool, Problem> {
-        let range = HistoryParams { prefix: Some(prefix.clone()), ..HistoryParams::parse(self.call.query)? };
-        let read = move |history: &History<'_>| match range.resolve(history)? {
-            Ok((revisions, _)) => {
-                let (differences, has_more) =
-                    history.diff(&range.all_keys(), revisions.from, revisions.to, 1)?;
-                Ok(Ok(has_more || !differences.is_empty()))
-            }
-            Err(doubt) => Ok(Err(doubt)),
-        };
-        Ok(read_history(&self.worker.node, self.freshness, self.deadline, read).await??)
-    }
+        Err(doubt) => Ok(Err(doubt)),
+    };
+    Ok(read_history(&worker.node, Consistency::Linearizable.into(), deadline, read).await??)
 }

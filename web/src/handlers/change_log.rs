@@ -13,8 +13,7 @@ use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
 pub(crate) async fn change_log(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let params = call.params()?;
-    let query = call.query;
+    let (params, query) = (call.params()?, call.http.uri().query());
     let prefix = find_bytes(query, "prefix")?.unwrap_or_default();
     let keys = call.caller.readable_parts(&KeyBounds::prefix(&prefix))?;
     let by = find(query, "by", |text| Ok(decode_words(text)?.into_owned()))?.unwrap_or_default();

@@ -21,7 +21,7 @@ use crate::worker::{Call, Worker};
 pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
     let params = call.params()?;
-    let query = call.query;
+    let query = call.http.uri().query();
     let deadline = call.deadline(worker, &params);
     let (kind, [source, target]) = parse_places(query)?;
     note_names(call.http, vec![name_of_keys(&source), name_of_keys(&target)]);

@@ -36,7 +36,7 @@ struct EventsView {
 
 pub(crate) fn events(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, Problem> {
     call.params()?;
-    let since = find_number(call.query, "since")?;
+    let since = find_number(call.http.uri().query(), "since")?;
     if !call.wants_stream(Media::EventStream)? {
         let page = worker.node.events().page(since.unwrap_or(0), EVENTS_MAX);
         return Ok(Reply::json(&EventsView { events: page.events, last_seq: page.last_seq }));

@@ -52,8 +52,7 @@ pub(crate) async fn read_at(
 }
 
 pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let params = call.params()?;
-    let query = call.query;
+    let (params, query) = (call.params()?, call.http.uri().query());
     let mut range = HistoryParams::parse(query)?;
     call.caller.check(&Need::read(&range.all_keys()))?;
     range.from.ok_or_else(|| Problem::parameter("from", "is required, for example from=10m"))?;

@@ -14,8 +14,7 @@ const VERSIONS_DEFAULT: u64 = 100;
 const VERSIONS_MAX: usize = 1_000;
 
 pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let params = call.params()?;
-    let query = call.query;
+    let (params, query) = (call.params()?, call.http.uri().query());
     let key = find_key(query, "key")?.ok_or_else(|| Problem::parameter("key", "is required"))?;
     call.caller.check(&Need::ReadKey(&key))?;
     let limit = find_limit(query)?;

@@ -91,7 +91,7 @@ pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Proble
 
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let _permit = worker.shared.edge.admission.admit_administration()?;
-    let (query, deadline) = (call.query, deadline(worker, &call)?);
+    let (query, deadline) = (call.http.uri().query(), deadline(worker, &call)?);
     let after = find(query, "after", |text| {
         text.parse().map_err(|_| Problem::parameter("after", "must be the id of a lease"))
     })?;

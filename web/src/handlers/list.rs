@@ -18,11 +18,11 @@ use crate::response::reply::{Content, Media, Reply, STREAM_PIECE_BYTES};
 use crate::worker::{Call, Worker};
 
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    answer(worker, call, ListParams::parse(call.query)?).await
+    answer(worker, call, ListParams::parse(call.http.uri().query())?).await
 }
 
 pub(crate) async fn search(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    answer(worker, call, ListParams::parse_search(call.query)?).await
+    answer(worker, call, ListParams::parse_search(call.http.uri().query())?).await
 }
 
 async fn answer(worker: &Worker, call: Call<'_>, list: ListParams) -> Result<Reply, Problem> {

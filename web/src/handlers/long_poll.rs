@@ -75,7 +75,7 @@ async fn wait(worker: &Worker, call: &Call<'_>, since: Revision) -> Result<Optio
 }
 
 fn watched_keys(call: &Call<'_>) -> Result<KeySet, Problem> {
-    let query = call.query;
+    let query = call.http.uri().query();
     let list = ListParams::parse(query)?;
     if list.cursor.is_some() || find_number(query, "revision")?.is_some() {
         return Err(Problem::parameter("changed_since", "cannot be combined with cursor or revision"));

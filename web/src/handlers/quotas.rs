@@ -37,7 +37,7 @@ fn usage(
 /// `PUT` and `DELETE /v1/quotas?prefix=`
 pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let prefix = prefix_of(call.query)?;
+    let prefix = prefix_of(call.http.uri().query())?;
     let quota: Option<Quota> = (call.verb == Verb::Put).then(|| parse(&request.body)).transpose()?;
     if quota == Some(Quota::default()) {
         return Err(Problem::new(Code::InvalidParameter, "a quota needs bytes_max or keys_max"));

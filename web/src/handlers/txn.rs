@@ -97,7 +97,7 @@ pub(crate) async fn run(
 }
 
 fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
-    let prefix = ListParams::parse(call.query)?.query().prefix;
+    let prefix = ListParams::parse(call.http.uri().query())?.query().prefix;
     // An unset variable in a script must not delete everything.
     if prefix.is_empty() {
         let reason = "is required and must not be empty; to delete all keys, use POST /v1/txn";
@@ -108,7 +108,7 @@ fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
 
 fn increment(call: &Call<'_>) -> Result<Txn, Problem> {
     let invalid = |_| Problem::parameter("by", "must be an integer of at most 64 bits");
-    let by = find(call.query, "by", |text| decode(text)?.parse().map_err(invalid))?;
+    let by = find(call.http.uri().query(), "by", |text| decode(text)?.parse().map_err(invalid))?;
     Ok(Operation::Increment { key: key_from_path(call.raw_key)?, by: by.unwrap_or(1) }.into())
 }
 

@@ -25,7 +25,7 @@ use crate::worker::{Call, Worker};
 pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
     let deadline = call.deadline(worker, &call.params()?);
-    let range = HistoryParams::parse(call.query)?;
+    let range = HistoryParams::parse(call.http.uri().query())?;
     range
         .prefix
         .as_ref()
@@ -40,7 +40,7 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
             format!("is {to}, which is not after 1970-01-01: check the year"),
         ));
     }
-    let cursor = parse_cursor(call.query, range.after.clone())?;
+    let cursor = parse_cursor(call.http.uri().query(), range.after.clone())?;
     refuse_preconditions(call.http.headers())?;
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
     let wanted = range.clone();

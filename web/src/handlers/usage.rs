@@ -17,7 +17,7 @@ const PARTS_MAX: u64 = 1_000;
 const SEPARATOR_BYTES_MAX: usize = 16;
 
 pub(crate) async fn usage(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let (params, request) = (call.params()?, parse(call.query)?);
+    let (params, request) = (call.params()?, parse(call.http.uri().query())?);
     call.caller.check(&Need::read(&KeySet::Range(KeyBounds::prefix(&request.prefix))))?;
     let read = move |history: &History<'_>| history.usage(&request, unix_ms());
     let (report, consistency) = call.read_history(worker, &params, read).await?;

@@ -92,7 +92,7 @@ pub(crate) async fn sign_in(worker: &Worker, call: Call<'_>, payload: Payload) -
 
 /// `GET /v1/users` and `GET /v1/roles`
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let after = find(call.query, "after", |name| Ok(decode_words(name)?.into_owned()))?;
+    let after = find(call.http.uri().query(), "after", |name| Ok(decode_words(name)?.into_owned()))?;
     let (all, after) = (read(worker, call).await?, after.unwrap_or_default());
     Ok(match call.route {
         Route::Users => page("users", all.users(), &after, user_view),

@@ -35,7 +35,7 @@ const FOREIGN_REVISION_END: Revision = 1 << 53;
 
 pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, Problem> {
     let params = call.params()?;
-    let query = call.query;
+    let query = call.http.uri().query();
     let last_id = last_event_id(call.http.headers())?;
     let request = parse_watch(query, last_id)?;
     let until = find_number(query, "until")?.unwrap_or(Revision::MAX);

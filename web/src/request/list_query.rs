@@ -6,9 +6,8 @@ use vaultdb_kv::{ListQuery, Revision, Search};
 
 use crate::problem::{Code, Problem};
 use crate::request::cursor::{BadCursor, Cursor};
-use crate::request::plus_sign::Meaning;
 use crate::request::query::{
-    decode, find, find_flag, pairs, parse_bool, parse_bytes, parse_revision, set_once,
+    decode, find_flag, find_readings, pairs, parse_bool, parse_bytes, parse_revision, set_once,
 };
 
 /// An empty key, prefix or cursor counts as not given.
@@ -64,12 +63,12 @@ impl ListParams {
     /// Also reads the parameters of a search.
     pub(crate) fn parse_search(query: Option<&str>) -> Result<Self, Problem> {
         let params = Self::parse(query)?;
-        let text = find(query, "text", parse_text)?.filter(|(text, _)| !text.is_empty());
+        let text = find_readings(query, "text")?.filter(|text| !text.chosen.is_empty());
         if text.is_none() && params.cursor.is_none() {
             return Err(Problem::parameter("text", "is required and must not be empty"));
         }
         let ignores_case = find_flag(query, "ignore_case")?;
-        let search = text.map(|(text, other)| Search::new(&text, ignores_case).or(other.as_deref()));
+        let search = text.map(|text| Search::new(&text.chosen, ignores_case).or(text.other.as_deref()));
         Ok(Self { search, ..params })
     }
 
@@ -139,14 +138,6 @@ impl ListParams {
 
 pub(crate) fn cursor_expired(reason: &str) -> Problem {
     Problem::new(Code::CursorExpired, format!("the cursor {reason}: start the listing again"))
-}
-
-/// Returns the text of a search. If it has a `+`, this also returns the text with the other meaning of that sign.
-fn parse_text(value: &str) -> Result<(Bytes, Option<Bytes>), Problem> {
-    let meaning = Meaning::likely(value);
-    let text = meaning.decode("text", value)?;
-    let other = value.contains('+').then(|| meaning.other().decode("text", value)).transpose()?;
-    Ok((text, other))
 }
 
 fn limit_out_of_range() -> Problem {

@@ -11,7 +11,7 @@ use vaultdb_kv::{Consistency, Freshness, Key, LeaseId, Revision, Ttl};
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::percent_decode;
-use crate::request::plus_sign::Meaning;
+use crate::request::plus_sign::Readings;
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 const TIMEOUT_MAX: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS_MAX);
@@ -185,9 +185,12 @@ pub(crate) fn find<T>(
     Ok(found)
 }
 
-/// A `+` stays a plus, because the router has escaped each one that stands for a space.
+pub(crate) fn find_readings(query: Option<&str>, name: &'static str) -> Result<Option<Readings>, Problem> {
+    find(query, name, |value| Readings::parse(name, value))
+}
+
 pub(crate) fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
-    Meaning::Plus.decode(name, value)
+    Ok(Readings::parse(name, value)?.chosen)
 }
 
 /// The case does not matter, because the libraries of Python and .NET send `True`.

@@ -307,6 +307,7 @@ fn each_key_that_is_gone_at_its_turn_is_reported_as_missing_once() {
         }
         server.put("/v1/kv/a/00128", "created again").ok();
         server.put("/v1/kv/b/00126?ttl=1h", "no move has written this").ok();
+        server.put("/v1/kv/b/00127", "nor this").ok();
         server.post("/v1/move?key=a/00005&to=b/00005", "").ok();
         assert_eq!(sum_missing(&server, checked, repeats), Some(5), "repeats: {repeats}");
     }

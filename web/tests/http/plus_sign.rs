@@ -48,26 +48,25 @@ fn a_plus_is_a_space_only_in_a_form_and_always_gets_a_warning() {
     }
 }
 
+/// A program that deletes what it lists, until the folder is empty, must not go on with the other folder.
 #[test]
-fn a_read_of_an_encoded_value_takes_the_other_meaning_if_only_that_has_keys() {
-    let server = TestServer::start().upgraded();
-    let written =
-        server.post("/key", r#"{"me+tag/x":"plus","two  spaces/x":"spaces","my app/x":"form"}"#).ok();
-    assert_eq!(first_value(&server, "prefix=me+tag%2F"), (json!("plus"), Some("plus")));
-    assert_eq!(first_value(&server, "%70refix=two++spaces%2F"), (json!("spaces"), Some("space")));
-    assert_eq!(first_value(&server, "prefix=my+app/"), (Value::Null, Some("plus")), "a typed plus stays one");
-    assert_eq!(server.get("/v1/history?key=me+tag%2Fx").ok()["versions"][0]["state"]["value"], "plus");
-    server.delete("/v1/kv/me+tag/x").ok();
-    let revision = &written["revision"];
-    assert_eq!(first_value(&server, &format!("prefix=me+tag%2F&revision={revision}")).0, "plus");
-    assert_eq!(
-        server.get(&format!("/v1/diff?prefix=me+tag%2F&from={revision}")).ok()["changes"][0]["key"],
-        "me+tag/x"
-    );
+fn the_meaning_does_not_depend_on_the_keys() {
+    let server = TestServer::start();
+    server.put("/v1/kv/a+b/x", "plus").ok();
+    assert_eq!(first_value(&server, "prefix=a+b%2F"), (Value::Null, Some("space")));
+    assert_eq!(first_value(&server, "%70refix=a+b/"), (json!("plus"), Some("plus")));
 }
 
 #[test]
-fn a_change_takes_the_likely_meaning_of_a_new_name() {
+fn a_quota_is_removed_by_the_name_that_has_set_it() {
+    let server = TestServer::start().upgraded();
+    server.put("/v1/quotas?prefix=q+r%2F", r#"{"keys_max":1}"#).ok();
+    server.put("/v1/kv/q+r/x", "").ok();
+    assert_eq!(server.delete("/v1/quotas?prefix=q+r%2F").ok()["existed"], true);
+}
+
+#[test]
+fn a_change_reads_two_plus_signs_as_such() {
     let server = TestServer::start().upgraded();
     server.post("/key", KEYS).ok();
     server.post("/v1/copy?prefix=c++%2F&to=g++%2F", "").ok();
@@ -118,13 +117,4 @@ fn no_refusal_reveals_the_keys_of_others() {
     server.post("/key", KEYS).ok();
     let token = server.token("app", Grants { write: vec!["a+b/".into()], ..Grants::default() }, None);
     assert_eq!(server.conn_with(&token).call("DELETE", "/v1/kv?prefix=a+b/", "", None).ok()["deleted"], 1);
-}
-
-#[test]
-fn a_read_takes_the_meaning_to_which_its_caller_has_rights() {
-    let server = TestServer::secure(|_, _| ());
-    server.post("/key", KEYS).ok();
-    let token = server.token("app", Grants { read: vec!["a+b/".into()], ..Grants::default() }, None);
-    let listed = server.conn_with(&token).call("GET", "/v1/kv?prefix=a+b%2F", "", None).ok();
-    assert_eq!(listed["items"][0]["value"], "plus");
 }

@@ -64,8 +64,8 @@ pub struct CopiedPart {
     pub began_at: Revision,
     /// Of a state that has this part.
     pub revision: Revision,
-    /// This count includes the keys that had arrived before, but none that were created after the first part. So if it and `leased`
-    /// add up to the count of the dry run, no key is missing. A dry run counts all keys of the source.
+    /// This count includes the keys whose targets had their values already, but none that were created after the first part. So if it
+    /// and `leased` add up to the count of the dry run, no key is missing. A dry run counts all keys of the source.
     pub keys: u64,
     /// These keys stay where they are: the copy of a lock or a registration would have no owner.
     pub leased: u64,
@@ -204,8 +204,8 @@ impl<'a> Planner<'a> {
             if !self.order.is_of_one_key() && self.was_leased(key)? {
                 return Ok(Step::Leased { is_new: false });
             }
-            let has_arrived = is_arrival(existing.as_ref(), self.began_at);
-            return Ok(if has_arrived { Step::Arrived } else { Step::Missing });
+            let is_at_target = has_arrived(self.history, key, existing.as_ref(), self.began_at)?;
+            return Ok(if is_at_target { Step::Arrived } else { Step::Missing });
         };
         let is_new = found.created > self.began_at;
         if found.lease.is_some() {
@@ -256,9 +256,20 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether a target may have been written by a move since `began_at`. A move writes no key with a lease.
-pub(super) fn is_arrival(target: Option<&Versioned>, began_at: Revision) -> bool {
-    target.is_some_and(|target| target.revision > began_at && target.lease.is_none())
+/// Returns whether another client has brought a key to its target since `began_at`. The last write of the target must then have stored the
+/// value that the source had just before it.
+pub(super) fn has_arrived(
+    history: &History<'_>,
+    source: &Key,
+    target: Option<&Versioned>,
+    began_at: Revision,
+) -> Result<bool, ReadFailure> {
+    let known_from = began_at.max(history.span().oldest);
+    let Some(target) = target.filter(|target| target.revision > known_from && target.lease.is_none()) else {
+        return Ok(false);
+    };
+    let before = history.key_at(source, target.revision - 1)?;
+    Ok(before.is_some_and(|before| before.created <= began_at && before.value == target.value))
 }
 
 /// Returns up to one key more than a part takes.

@@ -8,7 +8,7 @@ use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::{Key, KeySet, Revision, Value, Versioned};
 use vaultdb_storage::{History, ReadFailure};
 
-use super::plan::{first_keys, is_arrival, renamed, CopiedPart, CopyObstacle, CopyOrder};
+use super::plan::{first_keys, has_arrived, renamed, CopiedPart, CopyObstacle, CopyOrder};
 
 /// The part has led from the state at `before` to that at `revision`. They are equal if it wrote nothing.
 pub(super) fn recall_part(
@@ -129,7 +129,8 @@ impl Recall<'_> {
 
     fn has_arrived(&self, key: &Key) -> Result<bool, ReadFailure> {
         let Some(new_key) = renamed(key, &self.order.source, &self.order.target) else { return Ok(false) };
-        Ok(is_arrival(self.history.key_at(&new_key, self.before)?.as_ref(), self.began_at))
+        let target = self.history.key_at(&new_key, self.before)?;
+        has_arrived(self.history, key, target.as_ref(), self.began_at)
     }
 
     fn needs_write(&self, key: &Key, found: &Versioned) -> Result<bool, ReadFailure> {

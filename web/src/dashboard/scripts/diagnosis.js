@@ -18,13 +18,13 @@ const diagnosis = (() => {
   // Returns the status that says who leads and who is up: the leader's own, or else that of a follower which hears it.
   // A leader without a quorum does not count.
   function statusWithLeader(statuses) {
-    const confirmation = (status) => {
+    for (const status of statuses) {
       const { leader } = status.cluster;
       const own = statuses.find(({ node }) => node.name === leader);
-      if (own) return own.node.state === 'leader' && hearsQuorum(own) && own;
-      return memberOf(status, leader)?.reachable && hearsQuorum(status) && status;
-    };
-    return statuses.map(confirmation).find(Boolean);
+      if (own?.node.state === 'leader' && hearsQuorum(own)) return own;
+      if (!own && memberOf(status, leader)?.reachable && hearsQuorum(status)) return status;
+    }
+    return null;
   }
 
   // The component "cluster" of a node also complains about other nodes (actors/src/health_monitor/checks/cluster.rs).
@@ -45,7 +45,7 @@ const diagnosis = (() => {
     const parts = report.last_status?.health.components.map((part) => ownPart(part, report.findings, context)) ?? [];
     const member = memberOf(context.status, name);
     const isUp = !context.notUp.includes(name);
-    const view = { name, report, status, member, parts, isLeader, isCutOff: !isUp };
+    const view = { name, report, status, member, parts, isLeader, isUp };
     if (!status && !isUp) return { ...view, role: 'down', health: 'down', isForeign: report.foreign };
     if (!status) {
       const role = isLeader ? 'leader' : member.role === 'voter' ? 'follower' : member.role;
@@ -55,14 +55,14 @@ const diagnosis = (() => {
     const isSecond = unhealthy.some((part) => part.name === 'identity' && part.state === 'failed');
     const isBehind = context.lagging.includes(name);
     const problem = (isSecond && 'Has bootstrapped a second cluster')
-      || (view.isCutOff && 'Cut off from the leader')
+      || (!isUp && 'Cut off from the leader')
       || (unhealthy.length > 0 && `Unhealthy: ${list(names(unhealthy))}`)
       || (isBehind && 'Far behind the leader');
     return {
       ...view,
       problem,
       isSecond,
-      hasOwnProblem: view.isCutOff || isBehind || unhealthy.some((part) => !(part.name in SHARED_PROBLEMS)),
+      hasOwnProblem: !isUp || isBehind || unhealthy.some((part) => !(part.name in SHARED_PROBLEMS)),
       role: status.node.state === 'leader' && !isLeader ? 'old leader' : status.node.state,
       health: unhealthy.some((part) => part.state === 'failed') ? 'failed' : problem ? 'degraded' : 'healthy',
       lag: memberOf(context.leaderStatus, name)?.lag_entries ?? null,
@@ -108,7 +108,7 @@ const diagnosis = (() => {
       if (parts.some((part) => part.name === name && part.state !== 'healthy')) problems.push(problems.length ? title.toLowerCase() : title);
     }
     if (problems.length) {
-      const up = nodes.filter((node) => !node.isCutOff);
+      const up = nodes.filter((node) => node.isUp);
       const advice = `${up.length} of ${nodes.length} nodes are up. ${spare > 0 ? `${spare} more can fail.` : margin}`;
       return { state: 'degraded', title: problems.join('; '), advice: foreign.length ? `${rejoin(foreign)} ${advice}` : advice };
     }

@@ -13,7 +13,7 @@ const diagram = (() => {
 
   function caption(node) {
     if (!node.status || node.isLeader) return node.role;
-    if (node.isCutOff) return 'cut off';
+    if (!node.isUp) return 'cut off';
     return node.lag === null ? node.role : `lag ${format.count(node.lag)}`;
   }
 
@@ -37,7 +37,7 @@ const diagram = (() => {
     const placed = nodes.map((node, i) => ({ ...node, ...place(i, nodes.length) }));
     const leader = placed.find((node) => node.isLeader);
     sync(links, placed.filter((node) => leader && node !== leader), (node) => node.name, () => draw('line'), (line, node) => {
-      const state = node.isCutOff ? 'cut' : node.lag > LAGGING_ENTRIES_MIN ? 'lagging' : 'whole';
+      const state = !node.isUp ? 'cut' : node.lag > LAGGING_ENTRIES_MIN ? 'lagging' : 'whole';
       fill(line, { 'data-state': state, x1: leader.x, y1: leader.y, x2: node.x, y2: node.y }, []);
     });
     sync(boxes, placed, (node) => node.name, createBox, updateBox);
