@@ -314,6 +314,34 @@ fn each_key_that_is_gone_at_its_turn_is_reported_as_missing_once() {
 }
 
 #[test]
+fn a_key_has_arrived_if_the_target_had_its_last_value_when_it_was_removed() {
+    let copy = ("POST", "/v1/copy?key=a/00001&to=b/00001");
+    let moved = ("POST", "/v1/move?key=a/00001&to=b/00001");
+    let deleted = ("DELETE", "/v1/kv/a/00001");
+    let source_written = ("PUT", "/v1/kv/a/00001");
+    let target_written = ("PUT", "/v1/kv/b/00001");
+    for (before, meanwhile, missing) in [
+        (&[][..], &[source_written, moved, target_written][..], 0),
+        (&[copy], &[moved], 0),
+        (&[], &[copy, deleted, source_written], 0),
+        (&[], &[copy, source_written, deleted], 1),
+    ] {
+        let server = TestServer::start().upgraded();
+        fill(&server, "a/", 3);
+        let run = |requests: &[(&str, &str)]| {
+            for (number, (method, path)) in requests.iter().enumerate() {
+                let value = format!("value {number}");
+                server.call(method, path, "", (*method == "PUT").then_some(value.as_bytes())).ok();
+            }
+        };
+        run(before);
+        let checked = server.post("/v1/move?prefix=a/&to=b/&dry_run=true", "").ok();
+        run(meanwhile);
+        assert_eq!(sum_missing(&server, checked, true), Some(missing), "{before:?} {meanwhile:?}");
+    }
+}
+
+#[test]
 fn after_a_compaction_the_node_cannot_tell_how_many_keys_are_missing() {
     for repeats in [false, true] {
         let server = TestServer::start().upgraded();

@@ -5,6 +5,8 @@
 //!
 //! Invariant: no write after that revision is overwritten or dropped.
 
+use std::ops::RangeInclusive;
+
 use vaultdb_kv::bulk::{Action, Batch, Change, STEPS_MAX};
 use vaultdb_kv::transaction::Txn;
 use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, Revision, Versioned};
@@ -183,6 +185,7 @@ impl<'a> Planner<'a> {
             }
             match step {
                 Step::Missing => missing += 1,
+                // The key counts only if this very request may have moved it before.
                 Step::Arrived => part.keys += u64::from(self.order.may_be_repeated),
                 Step::Leased { is_new } => part.leased += u64::from(!is_new),
                 Step::Write { is_new, .. } => part.keys += u64::from(!is_new),
@@ -204,7 +207,7 @@ impl<'a> Planner<'a> {
             if !self.order.is_of_one_key() && self.was_leased(key)? {
                 return Ok(Step::Leased { is_new: false });
             }
-            let is_at_target = has_arrived(self.history, key, existing.as_ref(), self.began_at)?;
+            let is_at_target = has_arrived(self.history, key, &new_key, self.began_at..=self.now)?;
             return Ok(if is_at_target { Step::Arrived } else { Step::Missing });
         };
         let is_new = found.created > self.began_at;
@@ -256,20 +259,34 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns whether another client has brought a key to its target since `began_at`. The last write of the target must then have stored the
-/// value that the source had just before it.
+/// Returns whether the target held the last value of the source at the revision that removed the source. The source must be gone at the end
+/// of `revisions`. If it did not exist at their start, or that is compacted, the key has not arrived.
 pub(super) fn has_arrived(
     history: &History<'_>,
     source: &Key,
-    target: Option<&Versioned>,
-    began_at: Revision,
+    target: &Key,
+    revisions: RangeInclusive<Revision>,
 ) -> Result<bool, ReadFailure> {
-    let known_from = began_at.max(history.span().oldest);
-    let Some(target) = target.filter(|target| target.revision > known_from && target.lease.is_none()) else {
+    let (began_at, mut gone_at) = revisions.into_inner();
+    if began_at < history.span().oldest {
         return Ok(false);
-    };
-    let before = history.key_at(source, target.revision - 1)?;
-    Ok(before.is_some_and(|before| before.created <= began_at && before.value == target.value))
+    }
+    let Some(mut last) = history.key_at(source, began_at)? else { return Ok(false) };
+    // A key that was created again counts as another one. So the source is removed only once, and a bisection finds that revision.
+    let mut present_at = began_at;
+    while gone_at - present_at > 1 {
+        let middle = present_at.midpoint(gone_at);
+        match history.key_at(source, middle)?.filter(|found| found.created <= began_at) {
+            Some(found) => {
+                last = found;
+                present_at = middle;
+            }
+            None => gone_at = middle,
+        }
+    }
+    Ok(history
+        .key_at(target, gone_at)?
+        .is_some_and(|found| found.value == last.value && found.lease.is_none()))
 }
 
 /// Returns up to one key more than a part takes.

@@ -129,8 +129,7 @@ impl Recall<'_> {
 
     fn has_arrived(&self, key: &Key) -> Result<bool, ReadFailure> {
         let Some(new_key) = renamed(key, &self.order.source, &self.order.target) else { return Ok(false) };
-        let target = self.history.key_at(&new_key, self.before)?;
-        has_arrived(self.history, key, target.as_ref(), self.began_at)
+        has_arrived(self.history, key, &new_key, self.began_at..=self.before)
     }
 
     fn needs_write(&self, key: &Key, found: &Versioned) -> Result<bool, ReadFailure> {
