@@ -22,7 +22,10 @@ fn minority_with_the_leader() {
     load.wait_acked(100, RESUME_LIMIT);
     let old = cluster.leader();
     cluster.must_put(old, "contested", "old");
-    cluster.wait_converged();
+    // Each node must have applied this write. Under the load, the nodes need never be at the same revision.
+    for node in 0..5 {
+        assert_eq!(cluster.must_get(node, "contested").as_deref(), Some("old"));
+    }
     let small = [old, (old + 1) % 5];
     let large: Vec<usize> = (0..5).filter(|i| !small.contains(i)).collect();
 
