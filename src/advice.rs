@@ -11,8 +11,9 @@ pub const AFTER_DAMAGED_BACKUP: &str = "Use another copy, or save a new backup";
 pub const AFTER_UNKNOWN_OUTCOME: &str =
     "If the write must not apply twice, check its effect before you repeat it";
 
+/// Not every command takes a user or a client certificate, so the advice names only the token.
 const CREDENTIALS: &str =
-    "Give valid credentials with --token-file, --token, VAULTDB_TOKEN, --user or --client-cert";
+    "Give valid credentials, such as a token with --token-file or VAULTDB_TOKEN. --help lists the other ways";
 const NO_NODE: &str =
     "Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or \
                        VAULTDB_ENDPOINTS. In etcd mode, it needs VAULTDB_HADDR=localhost:11000";
