@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 use crate::failpoint;
 
 /// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, that of 0.4.0 is 3, that of 0.5.0
-/// is 4, that of 0.6.0 is 5, that of 0.7.0 is 6, and that of 0.9.0 is 7. New entries, messages and formats need the next version.
+/// is 4, that of 0.6.0 is 5, that of 0.7.0 is 6, that of 0.9.0 is 7, and that of 0.10.0 is 8. New entries, messages and formats need
+/// the next version.
 const OLDEST: u32 = 1;
-const NEWEST: u32 = 7;
+const NEWEST: u32 = 8;
 /// Every peer must support this version. So its messages may be sent at any cluster version, even to nodes with older data.
 pub const PEER_MIN: u32 = 6;
 
