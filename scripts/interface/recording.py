@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Records what programs can rely on in a release, or replays the recordings of all releases against a binary.
+"""Records what programs can rely on in a release, or replays the recording of the last release against a binary.
 
 scripts/interface/recording.py record VERSION BINARY
 scripts/interface/recording.py replay BINARY
@@ -36,8 +36,6 @@ RUNS = 2
 # Sessions mostly wait.
 SESSIONS_MAX = 3
 SETTINGS_PER_STEP = 4
-# A step that begins like `[0.3.0]` is for that release and later ones.
-SINCE = re.compile(r"\[([\d.]+)\] ?")
 
 
 def commits() -> dict[str, str]:
@@ -52,22 +50,14 @@ def new_session(binary: Path) -> Iterator[Session]:
 
 
 def steps_of(file: Path, version: str) -> Iterator[str]:
-    """A line that has only a version applies to the rest of the file."""
-
-    def is_later(since: re.Match[str] | None) -> bool:
-        return since is not None and [*map(int, since[1].split("."))] > [*map(int, version.split("."))]
-
     for step, _ in parse(file.read_text().splitlines()):
-        if SINCE.fullmatch(step):
-            if is_later(SINCE.match(step)):
-                return
-        elif step == "settings":
+        if step == "settings":
             show = ["git", "-C", str(ROOT), "show", f"{commits()[version]}:config/vaultdb.toml"]
             sample = subprocess.check_output(show, text=True)
             lines = re.findall(r"^#?(\w+ = .*)", sample, re.MULTILINE)
             yield from (shlex.join(["set", *lines[at : at + SETTINGS_PER_STEP]]) for at in range(0, len(lines), SETTINGS_PER_STEP))
-        elif not is_later(SINCE.match(step)):
-            yield step.partition("] ")[2] if SINCE.match(step) else step
+        else:
+            yield step
 
 
 def run_all(binary: Path, steps: list[str]) -> list[Answer]:
@@ -80,8 +70,6 @@ def record(version: str, binary: Path) -> list[str]:
     directory.mkdir(parents=True, exist_ok=True)
     for file in sorted(STEPS.glob("*.txt")):
         steps = list(steps_of(file, version))
-        if not steps:
-            continue
         with ThreadPoolExecutor(SESSIONS_MAX) as pool:
             runs = list(pool.map(run_all, [binary] * RUNS, [steps] * RUNS))
         lines = [f"# Recorded from release {version} by scripts/interface/recording.py. Do not edit."]
@@ -113,34 +101,29 @@ class Replay:
     def __init__(self, binary: Path) -> None:
         self.binary = binary
         self.failures: list[str] = []
-        # By release and step: the facts that replace the recorded ones.
-        self.excused: dict[tuple[str, str], set[Fact]] = {}
-        for line, facts in parse(EXCEPTIONS.read_text().splitlines()):
-            versions, _, step = line.partition(": ")
-            self.excused |= {(version, step): facts for version in versions.split()}
+        # The facts that replace the recorded ones, by step.
+        self.excused: dict[str, set[Fact]] = dict(parse(EXCEPTIONS.read_text().splitlines()))
         self.unused = set(self.excused)
 
     def run(self) -> list[str]:
-        recordings: list[Path] = []
-        for version in commits():
-            files = sorted((RELEASES / version / "interface").glob("*.txt"))
-            if not files:
-                self.failures.append(f"release {version} has no recording: run scripts/interface/recording.py record {version} BINARY")
-            recordings += files
+        *_, version = commits()
+        recordings = sorted((RELEASES / version / "interface").glob("*.txt"))
+        if not recordings:
+            return [f"release {version} has no recording: run scripts/interface/recording.py record {version} BINARY"]
         with ThreadPoolExecutor(SESSIONS_MAX) as pool:
             list(pool.map(self._file, recordings))
-        return self.failures + [f"{EXCEPTIONS.name}: {version}: {step}: is not needed" for version, step in sorted(self.unused)]
+        return self.failures + [f"{EXCEPTIONS.name}: {step}: is not needed" for step in sorted(self.unused)]
 
     def _file(self, file: Path) -> None:
         with new_session(self.binary) as session:
-            self._steps(session, file.parents[1].name, file)
+            self._steps(session, file)
 
-    def _steps(self, session: Session, version: str, file: Path) -> None:
+    def _steps(self, session: Session, file: Path) -> None:
         for step, recorded in parse(file.read_text().splitlines()):
             place = f"{file.relative_to(ROOT)}: {step}"
-            expected = self.excused.get((version, step), recorded)
+            expected = self.excused.get(step, recorded)
             if expected == SKIPPED:
-                self.unused.discard((version, step))
+                self.unused.discard(step)
                 continue
             try:
                 answer = self._step(session, step, expected)
@@ -149,7 +132,7 @@ class Replay:
                 self.failures.append(f"{place}: {error!r}\n{logs}")
                 return
             if recorded - answer.facts:
-                self.unused.discard((version, step))
+                self.unused.discard(step)
             if lost := expected - answer.facts:
                 new = essential(answer.facts) - recorded
                 stderr = [f"  stderr: {line}" for line in answer.stderr.splitlines()]

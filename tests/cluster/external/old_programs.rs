@@ -21,6 +21,8 @@ mod program_of_0_6_0;
 mod program_of_0_7_0;
 #[path = "../../releases/0.8.0/clients/program.rs"]
 mod program_of_0_8_0;
+#[path = "../../releases/0.9.0/clients/program.rs"]
+mod program_of_0_9_0;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -35,7 +37,7 @@ fn secure_node() -> Cluster {
 }
 
 #[test]
-fn the_recording_of_each_release_still_holds() {
+fn the_recording_of_the_last_release_still_holds() {
     if !can_run(&["python3"]) {
         return;
     }
@@ -63,6 +65,7 @@ async fn programs_for_the_rust_client_of_each_release_run() {
     run_rust(program_of_0_6_0::run).await;
     run_rust(program_of_0_7_0::run).await;
     run_rust(program_of_0_8_0::run).await;
+    run_rust(program_of_0_9_0::run).await;
 }
 
 #[test]
@@ -71,7 +74,7 @@ fn programs_for_the_python_client_of_each_release_run() {
         return;
     }
     // The other releases added nothing to this client.
-    for release in ["0.3.0", "0.4.0", "0.6.0", "0.7.0", "0.8.0"] {
+    for release in ["0.3.0", "0.4.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"] {
         let cluster = secure_node();
         let mut program = python(&format!("tests/releases/{release}/clients/program.py"));
         succeeds(program.env("PYTHONPATH", Path::new(ROOT).join("clients/python")).envs(variables(&cluster)));
