@@ -113,8 +113,8 @@ impl PeerService for Running {
         self.context.was_removed(node)
     }
 
-    fn called_by_other(&self, hello: Option<&Hello>, is_proven: bool) {
-        self.standing.record_call(hello, is_proven);
+    fn called_by_other(&self, hello: Option<&Hello>) {
+        self.standing.record_call(hello);
     }
 
     async fn answer_newcomer(&self, call: FormCall) -> FormAnswer {

@@ -16,10 +16,6 @@ const CLUSTERS_MAX: usize = 8;
 pub struct ForeignCaller {
     /// `None` if it has another cluster secret, so that it says nothing.
     pub cluster_id: Option<String>,
-    /// The caller has shown a certificate of this node's cluster secret, and its cluster is not the younger one.
-    pub is_proven: bool,
-    /// At its first call, this node's cluster had no data or was just founded.
-    pub came_first: bool,
 }
 
 #[derive(Debug)]
@@ -50,7 +46,7 @@ impl ForeignCalls {
         self.0.lock().iter().filter(is_recent).map(|calls| calls.caller.clone()).collect()
     }
 
-    /// Returns the nodes that keep calling, as they were at their first call.
+    /// Returns the nodes that keep calling.
     pub fn lasting(&self, now: Instant) -> Vec<ForeignCaller> {
         let lasts = |calls: &&Calls| {
             calls.count >= CALLS_MIN
@@ -67,7 +63,7 @@ mod tests {
 
     #[test]
     fn only_calls_that_go_on_count() {
-        let caller = ForeignCaller { cluster_id: Some("c".into()), is_proven: false, came_first: true };
+        let caller = ForeignCaller { cluster_id: Some("c".into()) };
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         for (calls_ms, now_ms, lasts) in [
@@ -79,7 +75,7 @@ mod tests {
         ] {
             let calls = ForeignCalls::default();
             for ms in calls_ms {
-                calls.record(ForeignCaller { came_first: *ms == 0, ..caller.clone() }, at(*ms));
+                calls.record(caller.clone(), at(*ms));
             }
             let expected = Vec::from_iter(lasts.then(|| caller.clone()));
             assert_eq!(calls.lasting(at(now_ms)), expected, "{calls_ms:?}");

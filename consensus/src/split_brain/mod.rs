@@ -4,8 +4,8 @@
 //! 2. `watch` is the one task. It turns these facts into the `status`, and has the callers asked what they want.
 //! 3. `writes` says whether the cluster was used. An unused one starts over, and a used one withdraws.
 //!
-//! Invariant: only a cluster that empty nodes have founded can be a second one. Calls alone only make its only member unready. A
-//! member withdraws its keys once an inquiry has verified the calls.
+//! Invariant: only a cluster that empty nodes have founded can be a second one. Calls alone make its only member withdraw its
+//! keys. A member of several withdraws them once an inquiry has verified the calls.
 
 pub mod foreign_calls;
 pub mod other_clusters;

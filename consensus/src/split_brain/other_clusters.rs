@@ -15,7 +15,7 @@ pub struct OtherClusters {
     pub replaces: Option<String>,
     /// The one that had a member at this node's address when this node founded its own.
     pub came_first: Option<String>,
-    /// That one has proved to have a leader and to list this node.
+    /// This node has stopped serving keys because of that one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_withdrawn: bool,
     /// The address of the node that has gone on while this copy of its directory ran.

@@ -12,7 +12,7 @@ pub enum Standing {
     Called(ForeignCaller),
     /// That cluster is the one that clients mean.
     Second(ForeignCaller),
-    /// That cluster has a leader and lists all members. This node serves no keys until an operator has chosen between the two.
+    /// This node serves no keys until it has returned to that cluster, or until an operator has chosen between the two.
     Withdrawn(ForeignCaller),
 }
 

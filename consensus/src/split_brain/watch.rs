@@ -11,13 +11,12 @@ use futures::FutureExt;
 use parking_lot::RwLock;
 use tokio::sync::{watch, Mutex, Notify};
 use uuid::Uuid;
-use vaultdb_kv::unix_ms;
 
 use super::foreign_calls::{ForeignCaller, ForeignCalls};
 use super::other_clusters::OtherClusters;
 use super::status::{SplitBrainStatus, Standing};
 use super::writes::is_empty;
-use crate::cluster_id::{is_younger, was_founded};
+use crate::cluster_id::was_founded;
 use crate::context::Context;
 use crate::tasks::spawn_blocking;
 use crate::transport::callers::Callers;
@@ -25,8 +24,6 @@ use crate::transport::hello::Hello;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Clients may write to a new cluster before the first call of the old one, which comes within this time.
-const FIRST_CALL_MAX: Duration = Duration::from_secs(1);
 
 /// Talks to the nodes of other clusters. The start of a node provides this, because it asks and decides in the same way.
 pub trait Inquiry: Send + Sync {
@@ -47,8 +44,6 @@ pub struct StandingWatch {
     data_dir: Option<PathBuf>,
     /// This node created its cluster by itself. The ids of releases before 0.7.0 do not tell that.
     is_founder: bool,
-    /// When the process started, if the store was empty then.
-    started_empty: Option<Instant>,
     calls: ForeignCalls,
     pub callers: Callers,
     inquiry: OnceLock<Box<dyn Inquiry>>,
@@ -63,7 +58,6 @@ impl StandingWatch {
     pub fn new(context: Arc<Context>, data_dir: Option<PathBuf>, is_founder: bool) -> Self {
         let watch = Self {
             remembered: RwLock::new(data_dir.as_deref().map(OtherClusters::load).unwrap_or_default()),
-            started_empty: is_empty(&context).then(Instant::now),
             context,
             data_dir,
             is_founder,
@@ -107,18 +101,13 @@ impl StandingWatch {
     }
 
     /// A caller with another cluster secret gets no hello through.
-    pub fn record_call(&self, hello: Option<&Hello>, is_proven: bool) {
+    pub fn record_call(&self, hello: Option<&Hello>) {
         let cluster_id = hello.map(|hello| hello.cluster_id.clone());
         // The id is shown to operators and stored.
         if cluster_id.as_ref().is_some_and(|id| Uuid::try_parse(id).is_err()) {
             return;
         }
-        let is_new = self.started_empty.is_some_and(|started| started.elapsed() < FIRST_CALL_MAX);
-        let came_first = self.is_lone_founder() && (is_new || is_empty(&self.context));
-        // A younger cluster has no claim on this one, even with the same secret.
-        let own = &self.context.me.cluster_id;
-        let is_proven = is_proven && !cluster_id.as_ref().is_some_and(|id| is_younger(id, own, unix_ms()));
-        self.calls.record(ForeignCaller { cluster_id, is_proven, came_first }, Instant::now());
+        self.calls.record(ForeignCaller { cluster_id }, Instant::now());
         self.callers.record(hello.and_then(|hello| hello.addr.as_deref()));
     }
 
@@ -146,26 +135,34 @@ impl StandingWatch {
             };
             match verdict {
                 Some(Verdict::StartOver) => return self.starts_over.notify_one(),
-                Some(Verdict::Withdraw { cluster_id }) => {
-                    self.remember(|known| (known.came_first, known.has_withdrawn) = (Some(cluster_id), true))
-                        .await;
-                }
+                Some(Verdict::Withdraw { cluster_id }) => self.withdraw(cluster_id).await,
                 Some(Verdict::NoChange) => continue,
                 None if is_idle => inquiry.set(self.inquire().fuse()),
                 None => {}
             }
-            self.update();
-            if let Standing::Second(ForeignCaller { cluster_id: Some(first), .. }) = &self.current().standing
+            // The callers may have lost their majority, so a lone founder does not wait for an inquiry to find their leader.
+            if let Standing::Second(ForeignCaller { cluster_id: Some(first) }) =
+                self.judge(&self.calls.lasting(Instant::now()))
             {
-                self.remember(|known| known.came_first = Some(first.clone())).await;
+                self.withdraw(first).await;
             }
+            self.update();
         }
+    }
+
+    async fn withdraw(&self, first_cluster_id: String) {
+        let change = |known: &mut OtherClusters| {
+            known.came_first = Some(first_cluster_id);
+            known.has_withdrawn = true;
+        };
+        self.remember(change).await;
     }
 
     async fn inquire(&self) -> Verdict {
         let Self { context, callers, .. } = self;
         let Some(inquiry) = self.inquiry.get() else { return Verdict::NoChange };
-        if self.current().has_withdrawn() {
+        // A lone founder goes on asking, because it starts over if nobody has used it.
+        if self.current().has_withdrawn() && !self.is_lone_founder() {
             inquiry.introduce(callers).await;
             context.tick(INTRODUCTION_INTERVAL).await;
             return Verdict::NoChange;
@@ -207,16 +204,12 @@ impl StandingWatch {
     fn judge(&self, callers: &[ForeignCaller]) -> Standing {
         let OtherClusters { came_first, has_withdrawn, .. } = self.remembered.read().clone();
         if has_withdrawn {
-            return Standing::Withdrawn(ForeignCaller {
-                cluster_id: came_first,
-                is_proven: true,
-                came_first: true,
-            });
+            return Standing::Withdrawn(ForeignCaller { cluster_id: came_first });
         }
-        let is_lone_founder = self.is_lone_founder();
-        let is_empty = is_empty(&self.context);
-        let own = Own { is_lone_founder, is_empty, came_first: came_first.as_deref() };
-        match callers.iter().find(|caller| own.is_second_to(caller)) {
+        // Anyone can call without the cluster secret. The clients of such a caller do not trust this node, so whoever writes here means
+        // this cluster.
+        let counts = |caller: &&ForeignCaller| caller.cluster_id.is_some() || is_empty(&self.context);
+        match callers.iter().filter(|_| self.is_lone_founder()).find(counts) {
             Some(first) => Standing::Second(first.clone()),
             None => callers.first().cloned().map_or(Standing::Undisputed, Standing::Called),
         }
@@ -237,53 +230,5 @@ impl StandingWatch {
             }
         }
         *self.remembered.write() = new;
-    }
-}
-
-/// This node's cluster.
-#[derive(Debug, Clone, Copy)]
-struct Own<'a> {
-    /// The cluster was bootstrapped empty, and this node is its only member.
-    is_lone_founder: bool,
-    is_empty: bool,
-    /// See [`OtherClusters::came_first`].
-    came_first: Option<&'a str>,
-}
-
-impl Own<'_> {
-    fn is_second_to(&self, caller: &ForeignCaller) -> bool {
-        self.is_lone_founder
-            && match caller.cluster_id.as_deref() {
-                // The clients of such a cluster do not trust this node, so whoever writes here means this cluster.
-                None => self.is_empty,
-                id => caller.is_proven || caller.came_first || id == self.came_first,
-            }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cluster_in_use_yields_only_to_proof_or_to_one_that_came_first() {
-        let caller = |id: Option<&str>, is_proven, came_first| ForeignCaller {
-            cluster_id: id.map(str::to_owned),
-            is_proven,
-            came_first,
-        };
-        let used = Own { is_lone_founder: true, is_empty: false, came_first: Some("old") };
-        for (own, caller, is_second) in [
-            (used, caller(Some("stray"), false, false), false),
-            (used, caller(Some("old"), false, false), true),
-            (used, caller(Some("early"), false, true), true),
-            (used, caller(Some("proven"), true, false), true),
-            (used, caller(None, false, true), false),
-            (Own { came_first: None, ..used }, caller(None, false, false), false),
-            (Own { is_empty: true, ..used }, caller(None, false, true), true),
-        ] {
-            assert_eq!(own.is_second_to(&caller), is_second, "{own:?}, {caller:?}");
-            assert!(!Own { is_lone_founder: false, ..own }.is_second_to(&caller));
-        }
     }
 }

@@ -49,7 +49,7 @@ pub trait PeerService: Send + Sync + 'static {
     fn was_removed(&self, node: NodeId) -> bool;
 
     /// A node of another cluster takes this one for its member. There is no hello if it has another cluster secret.
-    fn called_by_other(&self, hello: Option<&Hello>, is_proven: bool);
+    fn called_by_other(&self, hello: Option<&Hello>);
 
     /// The answer to a node that belongs to no cluster.
     fn answer_newcomer(&self, call: FormCall) -> impl Future<Output = FormAnswer> + Send;
@@ -158,7 +158,7 @@ async fn serve_connection<S: PeerService>(
     let greeting = receive_greeting(&connections.link, connections.store.cluster_version(), place, stream);
     let greeted = timeout(Duration::from_millis(HELLO_MS_MAX), greeting).await?;
     if greeted.as_ref().is_err_and(is_other_secret) {
-        service.called_by_other(None, false);
+        service.called_by_other(None);
     }
     let (greeting, mut reader, mut writer) = greeted?;
     let hello = match greeting {
@@ -170,7 +170,7 @@ async fn serve_connection<S: PeerService>(
     connections.faults.check(hello.from)?;
     // With the id 0, it only asks who is here.
     if hello.cluster_id != service.me().cluster_id && hello.to != 0 {
-        service.called_by_other(Some(&hello), !matches!(connections.link, Link::Plain));
+        service.called_by_other(Some(&hello));
     }
     let store = &connections.store;
     let answer = answer_hello(&*service, &connections, &hello);

@@ -107,6 +107,13 @@ fn wait_until_back(cluster: &mut Cluster) {
     cluster.wait_formed();
 }
 
+fn keep_cluster_of_first_node(cluster: &mut Cluster) {
+    cluster.terminate(0);
+    let recover = ["recover", "--force-new-cluster", "--yes", "-id", "node0"];
+    assert!(vaultdb().args(recover).arg(&cluster.nodes[0].data).output().unwrap().status.success());
+    cluster.restart(0);
+}
+
 fn wait_until_second(cluster: &Cluster) -> String {
     let reason = cluster.nodes[0].wait_component("identity", "failed");
     assert!(wait_for_probe(cluster.port(0), "/readyz", 503).contains("second cluster"));
@@ -191,9 +198,10 @@ fn founders_that_have_formed_a_second_cluster_give_way() {
     }
 }
 
-/// The volume of the only node is missing for a while, and other nodes join the cluster that it founds meanwhile.
+/// The volume of the only node is missing for a while, and other nodes join the cluster that it founds meanwhile. Only the operator knows
+/// which of the two is meant.
 #[test]
-fn a_cluster_in_use_does_not_give_way_to_a_younger_one() {
+fn a_lone_founder_keeps_its_data_if_a_younger_cluster_calls_it() {
     let mut cluster = Cluster::prepare(&Plan::nodes(3));
     cluster.start_node(0, None);
     wait_for_probe(cluster.port(0), "/readyz", 200);
@@ -207,8 +215,9 @@ fn a_cluster_in_use_does_not_give_way_to_a_younger_one() {
     lose_first_disk(&mut cluster);
     fs::rename(&volume, &cluster.nodes[0].data).unwrap();
     cluster.restart(0);
-    assert!(cluster.nodes[0].wait_component("identity", "degraded").contains("keeps calling"));
-    assert_eq!(cluster.must_get(0, "whose").as_deref(), Some("first"));
+    wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
+    keep_cluster_of_first_node(&mut cluster);
+    assert_eq!(wait_for_probe(cluster.port(0), "/v1/kv/whose", 200), "first");
 }
 
 /// Both clusters have the README's names, and a node of the younger one has taken over the ports of a stopped node of the other.
@@ -246,6 +255,7 @@ fn a_founder_that_a_cluster_without_a_leader_calls_admits_nobody() {
     found_second_cluster(&mut cluster);
     cluster.restart(1);
     wait_until_second(&cluster);
+    wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
     let join = cluster.ask(0, &Request::post("/join", r#"{"id": "other", "addr": "localhost:1"}"#));
     assert!(join.status == 409 && join.text().contains("admits nobody"), "{}", join.text());
     cluster.wipe(2);
@@ -254,6 +264,17 @@ fn a_founder_that_a_cluster_without_a_leader_calls_admits_nobody() {
         let said = wait_for_probe(cluster.port(2), "/readyz", 503);
         said.contains("admits nobody").then_some(()).ok_or(said)
     });
+}
+
+#[test]
+fn an_unused_founder_that_has_withdrawn_returns_once_its_cluster_has_a_leader() {
+    let mut cluster = Cluster::start(3);
+    cluster.must_put(0, "whose", "first");
+    found_second_cluster(&mut cluster);
+    cluster.restart(1);
+    wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
+    cluster.restart(2);
+    wait_until_back(&mut cluster);
 }
 
 #[test]
@@ -397,7 +418,7 @@ fn a_second_cluster_is_noticed_with_the_same_secret_and_with_another() {
 
 /// The old cluster is silent while the new one is put to use. Clients that knew the old one stay with it.
 #[test]
-fn only_a_leader_makes_a_cluster_in_use_withdraw_and_a_recovery_keeps_it() {
+fn a_single_survivor_makes_a_lone_founder_withdraw_and_a_recovery_keeps_its_data() {
     if !can_run(&["python3"]) {
         return;
     }
@@ -412,16 +433,13 @@ fn only_a_leader_makes_a_cluster_in_use_withdraw_and_a_recovery_keeps_it() {
     cluster.terminate(0);
     cluster.restart(1);
     cluster.restart(0);
-    assert!(cluster.nodes[0].wait_component("identity", "degraded").contains("keeps calling"));
-    wait_for_probe(cluster.port(0), "/readyz", 200);
-    cluster.restart(2);
     wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
+    wait_until_second(&cluster);
+    assert_eq!(cluster.put(0, "whose", "third", "").status, 421);
+    cluster.restart(2);
     readers.wait_for("first");
 
-    cluster.terminate(0);
-    let recover = ["recover", "--force-new-cluster", "--yes", "-id", "node0"];
-    assert!(vaultdb().args(recover).arg(&cluster.nodes[0].data).output().unwrap().status.success());
-    cluster.restart(0);
+    keep_cluster_of_first_node(&mut cluster);
     assert_eq!(wait_for_probe(cluster.port(0), "/v1/kv/whose", 200), "second");
     cluster.kill9_all(&[1, 2]);
     cluster.nodes[0].wait_component("identity", "healthy");
