@@ -211,6 +211,7 @@ pub fn store_options(shares: &MemoryShares) -> StoreOptions {
         write_buffer_bytes: shares.write_buffer_bytes,
         pending_bytes_max: shares.write_behind_bytes,
         header_bytes_max: shares.header_bytes,
+        discarded_keys_max: shares.idempotency_keys,
         ..StoreOptions::default()
     }
 }

@@ -130,10 +130,11 @@ impl WorkerHandle {
         let command = command.by(self.author.clone());
         let committed = self.write(command, Ack::Majority, deadline).await?;
         // Serializable reads on the etcd port wait for this revision: see `await_own_writes`.
-        self.state.acknowledged.record(committed.applied.revision);
+        self.state.acknowledged.record(committed.log_id.term, committed.applied.revision);
         match committed.applied.result {
             ApplyResult::Refused(Refusal::Denied) => Err(WriteError::Denied),
             ApplyResult::OverQuota(exceeded) => Err(WriteError::OverQuota(exceeded)),
+            ApplyResult::ResponseDiscarded => Err(WriteError::response_discarded()),
             _ => Ok(committed),
         }
     }
@@ -402,6 +403,17 @@ impl WorkerHandle {
     /// Returns the revision of the local store, which is 0 until consensus has started. The call is cheap.
     pub fn revision(&self) -> Revision {
         self.state.store().map_or(0, |store| store.revision())
+    }
+
+    /// Returns the Raft term of the last entry that this node has applied.
+    pub fn applied_term(&self) -> u64 {
+        self.state.store().map_or(0, |store| store.applied_term())
+    }
+
+    /// Returns the Raft term of a write that this node has acknowledged and that the state at `revision` contains, or 0. A follower
+    /// acknowledges a write before it applies it.
+    pub fn acknowledged_term(&self, revision: Revision) -> u64 {
+        self.state.acknowledged.term_at(revision)
     }
 
     /// Returns the address at which the named member serves etcd clients, as far as this node knows.

@@ -1,7 +1,7 @@
 //! Sends a request to one endpoint after the other, until one serves it or the time is up.
 //!
 //! Invariant: once an attempt may have taken effect, only a success makes the outcome known. Even a failed condition does not:
-//! a busy cluster may have forgotten the idempotency key, and the first attempt may be why the condition fails.
+//! a request may have no idempotency key, and its first attempt may be why the condition fails.
 
 use std::sync::Arc;
 use std::time::Duration;

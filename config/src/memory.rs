@@ -24,6 +24,10 @@ const CONNECTIONS_MIN: usize = 256;
 const LEASE_BYTES: usize = 512;
 /// Leases may take this part of the budget. It is not set aside, since most clusters have few.
 const LEASE_DIVISOR: usize = 4;
+/// An idempotency key whose response was discarded is a hash of 8 bytes, in a list with some spare room.
+const IDEMPOTENCY_KEY_BYTES: usize = 9;
+/// Such keys may take this part of the budget. It is not set aside, since only minutes of writes at a high rate fill it.
+const IDEMPOTENCY_KEY_DIVISOR: usize = 8;
 /// Slow bodies get a quarter of the memory for bodies, and the largest value must fit into that.
 const VALUES_IN_FLIGHT_MIN: usize = 4;
 
@@ -59,6 +63,8 @@ pub struct MemoryShares {
     pub watchers: usize,
     /// A further grant is refused before it reaches the log.
     pub leases: usize,
+    /// The leader slows writes down so that no more idempotency keys must be remembered.
+    pub idempotency_keys: usize,
 
     /// The events that the watchers of one worker hold, with their encoded copies.
     pub watch_bytes: usize,
@@ -107,6 +113,7 @@ impl MemoryShares {
         Ok(Self {
             is_overdrawn: shares.bytes() > room,
             leases: budget / LEASE_DIVISOR / LEASE_BYTES,
+            idempotency_keys: budget / IDEMPOTENCY_KEY_DIVISOR / IDEMPOTENCY_KEY_BYTES,
             connections: config.connections_max.map_or(left.max(CONNECTIONS_MIN), usize_of),
             socket_buffer_bytes: shares.socket_buffer_bytes.filter(|_| budget < FREE_SOCKETS_BYTES_MIN),
             ..shares
@@ -147,6 +154,7 @@ impl MemoryShares {
             streamed_listings: share(8, 64),
             watchers: share(12_288, 65_536),
             leases: 0,
+            idempotency_keys: 0,
             watch_bytes: of_worker(4 * MIB, 32 * MIB),
             disk_reads: of_worker(8, 64),
             scans: of_worker(1, 4),
@@ -230,6 +238,7 @@ mod tests {
             MemoryShares {
                 connections: ample.connections,
                 leases: ample.leases,
+                idempotency_keys: ample.idempotency_keys,
                 cache_bytes: ample.cache_bytes,
                 block_cache_bytes: ample.block_cache_bytes,
                 ..shares(&both_ports(), 1 << 20, 8)

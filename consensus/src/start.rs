@@ -69,6 +69,7 @@ use crate::value_conversion::convert_values;
 use crate::write::backlog::{Backlog, APPLY_QUEUE_LENGTH};
 use crate::write::disk_space::SpaceAdmission;
 use crate::write::early_ack::EarlyAck;
+use crate::write::key_pace::KeyPace;
 use crate::write::propose::Proposer;
 use crate::write::revision_time::RevisionTime;
 use crate::write::space_ledger::SpaceLedger;
@@ -168,7 +169,9 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         context.applied.clone(),
         config.node.log.queue_bytes_max,
     );
-    let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), backlog, started));
+    let store = &config.node.store;
+    let key_pace = KeyPace::new(store.discarded_keys_max, store.idempotency.key_lifetime(), started);
+    let proposer = Arc::new(Proposer::new(&context, time.clone(), backlog, key_pace, started));
     let has_started_alone = config.bootstrap && config.founders.is_empty();
     let standing =
         Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), has_started_alone));

@@ -380,6 +380,8 @@ pub enum ApplyResult {
     Follow(FollowOutcome),
     /// Nothing was changed.
     OverQuota(Box<OverQuota>),
+    /// An earlier request has used the idempotency key, and its response has been discarded. Nothing was changed this time.
+    ResponseDiscarded,
 }
 
 #[cfg(test)]

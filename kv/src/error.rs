@@ -57,6 +57,11 @@ impl WriteError {
         WriteError::Unknown { reason: reason.into() }
     }
 
+    /// See [`ApplyResult::ResponseDiscarded`](crate::ApplyResult::ResponseDiscarded).
+    pub fn response_discarded() -> Self {
+        Self::unknown("an earlier request had this Idempotency-Key, and its response is no longer stored: read the keys to find out")
+    }
+
     /// Returns whether the write will never take effect.
     pub fn certainly_not_applied(&self) -> bool {
         match self {

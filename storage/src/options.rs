@@ -20,6 +20,8 @@ pub struct StoreOptions {
     pub header_bytes_max: usize,
     /// Part of the replicated state, so it must be the same on all nodes. Only tests change it.
     pub idempotency: IdempotencyLimits,
+    /// The memory holds this many idempotency keys without their responses. The store does not enforce that; the leader does.
+    pub discarded_keys_max: usize,
     /// Only tests change them.
     pub thresholds: Thresholds,
     /// The cluster versions that this node supports. Only tests change it.
@@ -37,6 +39,7 @@ impl Default for StoreOptions {
             pending_bytes_max: 24 << 20,
             header_bytes_max: 24 << 20,
             idempotency: IdempotencyLimits::default(),
+            discarded_keys_max: 100_000_000,
             thresholds: Thresholds::default(),
             versions: Versions::of_this_build(),
             disk: Arc::default(),

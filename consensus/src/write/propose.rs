@@ -6,19 +6,24 @@ use std::time::Instant;
 use futures::{FutureExt, StreamExt};
 use openraft::raft::WriteOption;
 use tokio::runtime::Handle;
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::{failpoint, Command};
+use vaultdb_storage::StateMachine;
 
 use super::backlog::Backlog;
+use super::key_pace::KeyPace;
 use super::pending_starts::PendingStarts;
 use super::revision_time::RevisionTime;
 use crate::api::{Committed, ProposeError};
+use crate::context::Context;
 use crate::log_entry::SharedCommand;
 use crate::raft::state_machine::Raft;
 use crate::raft::type_config::{log_id, propose_error};
 
 pub struct Proposer {
     raft: Raft,
+    store: Arc<StateMachine>,
+    key_pace: KeyPace,
     time: Arc<RevisionTime>,
     /// Origin of the clock that this node stamps onto writes as a leader.
     started: Instant,
@@ -29,9 +34,17 @@ pub struct Proposer {
 
 impl Proposer {
     /// Must be called on the consensus runtime.
-    pub fn new(raft: Raft, time: Arc<RevisionTime>, backlog: Backlog, started: Instant) -> Self {
+    pub fn new(
+        context: &Context,
+        time: Arc<RevisionTime>,
+        backlog: Backlog,
+        key_pace: KeyPace,
+        started: Instant,
+    ) -> Self {
         Self {
-            raft,
+            raft: context.raft.clone(),
+            store: context.store.clone(),
+            key_pace,
             time,
             backlog,
             started,
@@ -52,7 +65,7 @@ impl Proposer {
         let unknown = |reason: &str| ProposeError::Unknown { reason: reason.to_owned() };
         let mut commands: Vec<_> =
             submitted(commands, Instant::now()).map(|command| self.stamp(command)).collect();
-        if let Err(full) = self.backlog.wait_for_room(&commands, deadline).await {
+        if let Err(full) = self.wait_for_room(&commands, deadline).await {
             return vec![Err(full); count];
         }
         let start = self.pending_starts.note(&commands);
@@ -94,9 +107,22 @@ impl Proposer {
         results
     }
 
+    /// Waits until the nodes can remember the idempotency keys of a batch, and until the log and the store can take it.
+    async fn wait_for_room(&self, commands: &[SharedCommand], deadline: Instant) -> Result<(), ProposeError> {
+        let keys = commands.iter().filter(|command| has_idempotency_key(command)).count();
+        if keys > 0 {
+            let _waiting = self.backlog.enter_queue(commands)?;
+            let wait = self.key_pace.reserve(keys, self.store.discarded_keys(), Instant::now(), deadline)?;
+            if !wait.is_zero() {
+                Box::pin(sleep(wait)).await;
+            }
+        }
+        self.backlog.wait_for_room(commands, deadline).await
+    }
+
     /// Adds the leader's clock to a write with an `Idempotency-Key`: the replicated state measures time by it.
     fn stamp(&self, mut command: SharedCommand) -> SharedCommand {
-        if matches!(command.inner.bare(), Command::ConditionalWrite(write) if write.attempt.is_some()) {
+        if has_idempotency_key(&command) {
             if let Command::ConditionalWrite(write) = Arc::make_mut(&mut command.inner).bare_mut() {
                 if let Some(attempt) = &mut write.attempt {
                     let since_start = self.started.elapsed().as_millis();
@@ -106,6 +132,10 @@ impl Proposer {
         }
         command
     }
+}
+
+fn has_idempotency_key(command: &SharedCommand) -> bool {
+    matches!(command.inner.bare(), Command::ConditionalWrite(write) if write.attempt.is_some())
 }
 
 /// Notes on the first command when its batch was submitted, unless that is known already.

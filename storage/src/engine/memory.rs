@@ -75,18 +75,22 @@ impl MemoryEngine {
             if metadata.applied.version >= version::QUOTAS {
                 dump.extend(key_layout::encode(&settings.quotas));
             }
+            if metadata.applied.version >= version::DISCARDED_KEYS {
+                dump.extend(key_layout::encode(&metadata.idempotency.discarded));
+            }
         }
         (metadata.applied.clone(), dump.into())
     }
 
     pub(crate) fn from_dump(dump: &[u8]) -> Result<Self, StorageError> {
-        let ((metadata, plain), mut rest): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
+        let ((mut metadata, plain), mut rest): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
         let (tokens, etcd_addresses, history, headers, events, leases): DumpExtension =
             take_section("the end of the snapshot", &mut rest)?;
         let timeline = take_section("the timeline of the snapshot", &mut rest)?;
         let (users, follow, staged) = take_section("the users of the snapshot", &mut rest)?;
         let mut settings: Arc<Settings> = take_section("the settings of the snapshot", &mut rest)?;
         Arc::make_mut(&mut settings).quotas = take_section("the quotas of the snapshot", &mut rest)?;
+        metadata.idempotency.discarded = take_section("the idempotency keys of the snapshot", &mut rest)?;
         let tokens = Arc::new(tokens.with_users(users));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {

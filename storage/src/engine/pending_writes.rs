@@ -110,5 +110,12 @@ pub(crate) fn idempotency_writes<'c>(
         .iter()
         .map(move |(index, record)| (key(*index), Some(key_layout::encode(record))));
     let deleted = changes.deleted(before).map(move |index| (key(index), None));
-    inserted.chain(deleted)
+
+    let block_key = |index| key_layout::numbered_key(key_layout::DISCARDED_KEYS, index).to_vec();
+    let inserted_blocks = changes
+        .inserted_blocks()
+        .map(move |(index, block)| (block_key(*index), Some(key_layout::encode(block))));
+    let expired_blocks =
+        before.discarded.expired_blocks(changes.clock.elapsed_ms).map(move |index| (block_key(index), None));
+    inserted.chain(deleted).chain(inserted_blocks).chain(expired_blocks)
 }

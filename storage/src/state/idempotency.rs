@@ -5,17 +5,25 @@
 //! Therefore time is measured by the entries. Each carries the monotonic clock of the leader that proposed it, and
 //! the differences within a term, which has one leader, add up to the age of the state. The time between two terms
 //! is not counted, so a record may live longer than the retention, never shorter. Wall clocks are not used.
+//!
+//! The number of records is limited. Beyond the limit, the oldest are discarded, and [`DiscardedKeys`] remembers their keys.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Applied, Attempt, Fingerprint, IdempotencyKey};
+use vaultdb_kv::{version, Applied, Attempt, Fingerprint, IdempotencyKey};
+
+use super::discarded_keys::{hash_of, lifetime_ms_max, Block, DiscardedKeys};
+
+/// This part of the records is discarded at once, so that most writes store no block.
+const BLOCK_DIVISOR: usize = 100;
 
 /// How long answers are kept. Must be the same on all nodes of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IdempotencyLimits {
-    /// Beyond this number the oldest records are removed.
+    /// Beyond this number the oldest records are discarded.
     pub records_max: usize,
     pub retention_ms: u64,
 }
@@ -23,6 +31,13 @@ pub struct IdempotencyLimits {
 impl Default for IdempotencyLimits {
     fn default() -> Self {
         Self { records_max: 100_000, retention_ms: 10 * 60 * 1_000 }
+    }
+}
+
+impl IdempotencyLimits {
+    /// Returns the time for which the key of a discarded record is remembered at most.
+    pub fn key_lifetime(&self) -> Duration {
+        Duration::from_millis(lifetime_ms_max(self.retention_ms))
     }
 }
 
@@ -71,6 +86,8 @@ pub(crate) struct IdempotencyRecords {
     removed: u64,
     /// Sequence number of the latest record of each key: its position in `records` plus `removed`.
     by_key: HashMap<Arc<str>, u64>,
+    /// A snapshot of the in-memory engine has these keys in a section of their own.
+    pub(crate) discarded: DiscardedKeys,
 }
 
 /// For snapshots of the in-memory engine.
@@ -102,6 +119,10 @@ impl IdempotencyRecords {
         self.records.get(position).map(|(_, record)| &record.answer)
     }
 
+    pub(crate) fn has_discarded(&self, key: &IdempotencyKey) -> bool {
+        self.discarded.contains(hash_of(key.as_str()), self.clock.elapsed_ms)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.records.len()
     }
@@ -118,6 +139,10 @@ impl IdempotencyRecords {
             }
             self.removed += 1;
         }
+        for (index, block) in &changes.blocks {
+            self.discarded.push(*index, block);
+        }
+        self.discarded.expire(self.clock.elapsed_ms);
     }
 }
 
@@ -130,6 +155,8 @@ pub(crate) struct IdempotencyChanges {
     by_key: HashMap<Arc<str>, usize>,
     /// Number of the oldest records that are removed.
     removed: usize,
+    /// The keys of the discarded records. Each block has the index of the entry that has discarded them.
+    blocks: Vec<(u64, Block)>,
 }
 
 impl IdempotencyChanges {
@@ -175,15 +202,14 @@ impl IdempotencyChanges {
         self.get(before, position).filter(|_| position >= self.removed)
     }
 
-    /// Adds the answer to the entry at `index`; beyond the limit the oldest record is removed.
-    pub(crate) fn add(
-        &mut self,
-        before: &IdempotencyRecords,
-        limits: &IdempotencyLimits,
-        index: u64,
-        attempt: &Attempt,
-        answer: &Applied,
-    ) {
+    pub(crate) fn has_discarded(&self, before: &IdempotencyRecords, attempt: &Attempt) -> bool {
+        let hash = hash_of(attempt.key.as_str());
+        before.discarded.contains(hash, self.clock.elapsed_ms)
+            || self.inserted_blocks().any(|(_, block)| block.hashes.contains(&hash))
+    }
+
+    /// Adds the answer to the entry at `index`.
+    pub(crate) fn add(&mut self, index: u64, attempt: &Attempt, answer: &Applied) {
         let key: Arc<str> = attempt.key.as_str().into();
         let record = Record {
             key: key.clone(),
@@ -193,8 +219,39 @@ impl IdempotencyChanges {
         };
         self.by_key.insert(key, self.added.len());
         self.added.push((index, record));
+    }
+
+    /// Discards the oldest records beyond the limit, after the entry at `index` has added one.
+    pub(crate) fn trim(
+        &mut self,
+        before: &IdempotencyRecords,
+        limits: &IdempotencyLimits,
+        index: u64,
+        cluster_version: u32,
+    ) {
         let kept = before.records.len() + self.added.len() - self.removed;
-        self.removed += kept.saturating_sub(limits.records_max);
+        let excess = kept.saturating_sub(limits.records_max);
+        if cluster_version < version::DISCARDED_KEYS {
+            self.removed += excess;
+            return;
+        }
+        if excess < limits.records_max.div_ceil(BLOCK_DIVISOR) {
+            return;
+        }
+        let mut hashes = Vec::with_capacity(excess);
+        let mut newest_ms = 0;
+        for record in (self.removed..self.removed + excess).filter_map(|position| self.get(before, position))
+        {
+            hashes.push(hash_of(&record.key));
+            newest_ms = record.at_ms;
+        }
+        self.blocks.push((index, Block::new(hashes, newest_ms, limits.retention_ms)));
+        self.removed += excess;
+    }
+
+    /// New blocks to store: those that are still valid at the end of the batch.
+    pub(crate) fn inserted_blocks(&self) -> impl Iterator<Item = &(u64, Block)> {
+        self.blocks.iter().filter(|(_, block)| self.clock.elapsed_ms < block.expiry_ms)
     }
 
     /// Indexes of the stored records to delete.

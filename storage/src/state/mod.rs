@@ -3,6 +3,7 @@
 pub(crate) mod changes;
 pub(crate) mod checkpoints;
 pub(crate) mod client_compactions;
+pub(crate) mod discarded_keys;
 pub(crate) mod idempotency;
 pub(crate) mod leases;
 pub(crate) mod record;

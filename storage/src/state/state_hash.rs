@@ -227,6 +227,7 @@ fn result_and_detail(result: &ApplyResult) -> (u64, u64) {
         ApplyResult::Revoked { is_complete } => (12, u64::from(*is_complete)),
         ApplyResult::Users(outcome) => (13, *outcome as u64),
         ApplyResult::Follow(outcome) => (14, xxh3_64_with_seed(&encoded(outcome), 0)),
+        ApplyResult::ResponseDiscarded => (15, 0),
     }
 }
 

@@ -332,16 +332,21 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         let LogId { term, index } = self.changes.log_id;
         let before = &self.before.idempotency;
         self.changes.idempotency.tick(before, self.limits, term, attempt.leader_ms);
-        let known = self.changes.idempotency.find(before, attempt);
-        match known.filter(|_| !failpoint::is_on("attempt-forgotten")) {
-            Some(record) if record.fingerprint == attempt.fingerprint => Ok(record.answer.clone()),
-            Some(_) => Ok(self.response(ApplyResult::IdempotencyKeyReused)),
-            None => {
-                let response = self.write_if(conditional)?;
-                self.changes.idempotency.add(before, self.limits, index, attempt, &response);
-                Ok(response)
-            }
-        }
+        let remembers = !failpoint::is_on("attempt-forgotten");
+        let is_repeated = match self.changes.idempotency.find(before, attempt).filter(|_| remembers) {
+            Some(record) if record.answer.result == ApplyResult::ResponseDiscarded => true,
+            Some(record) if record.fingerprint == attempt.fingerprint => return Ok(record.answer.clone()),
+            Some(_) => return Ok(self.response(ApplyResult::IdempotencyKeyReused)),
+            None => remembers && self.changes.idempotency.has_discarded(before, attempt),
+        };
+        let response = match is_repeated {
+            true => self.response(ApplyResult::ResponseDiscarded),
+            false => self.write_if(conditional)?,
+        };
+        // An unknown outcome is recorded, too. A client may retry until it gets another one, and each retry must renew the key.
+        self.changes.idempotency.add(index, attempt, &response);
+        self.changes.idempotency.trim(before, self.limits, index, self.keys.version);
+        Ok(response)
     }
 
     /// Applies a write if its conditions hold and the quotas allow it. A transaction has its own comparisons and checks.

@@ -7,8 +7,8 @@ use std::time::Instant;
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    failpoint, Applied, AuthorName, Difference, HistorySpan, IdempotencyKey, Interest, Key, KeyBounds,
-    KeyEvent, KeyEvents, KeySet, LeaseId, Refusal, Revision, Versioned,
+    failpoint, Applied, ApplyResult, AuthorName, Difference, HistorySpan, IdempotencyKey, Interest, Key,
+    KeyBounds, KeyEvent, KeyEvents, KeySet, LeaseId, Refusal, Revision, Versioned,
 };
 
 use super::store_state::StoreState;
@@ -78,7 +78,10 @@ impl<'s> History<'s> {
     /// Returns the remembered response to the write with this idempotency key. The response may be newer than the span.
     pub fn answer_to(&self, key: &IdempotencyKey) -> Result<Option<Applied>, ReadFailure> {
         let metadata = self.state.metadata_if(self.reader.may_wait).ok_or(ReadFailure::NeedsDisk)?;
-        Ok(metadata.idempotency.answer_to(key).cloned())
+        let discarded =
+            Applied { revision: metadata.applied.revision, result: ApplyResult::ResponseDiscarded };
+        let recorded = metadata.idempotency.answer_to(key).cloned();
+        Ok(recorded.or_else(|| metadata.idempotency.has_discarded(key).then_some(discarded)))
     }
 
     /// Delays the removal of the history from a revision on, if that is compacted later.

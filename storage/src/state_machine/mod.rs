@@ -105,6 +105,16 @@ impl StateMachine {
         self.state.published.read().applied.clone()
     }
 
+    /// Returns the Raft term of the last applied entry. The state has everything that was committed in earlier terms.
+    pub fn applied_term(&self) -> u64 {
+        self.state.published.read().applied.log_id.map_or(0, |id| id.term)
+    }
+
+    /// Counts the idempotency keys that are remembered without their responses.
+    pub fn discarded_keys(&self) -> usize {
+        self.state.published.read().discarded_keys
+    }
+
     pub fn cluster_version(&self) -> u32 {
         self.state.published.read().applied.version
     }

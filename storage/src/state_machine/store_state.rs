@@ -244,6 +244,7 @@ impl StoreState {
             published.registrations = metadata.registrations.clone();
         }
         published.idempotency_records = metadata.idempotency.len();
+        published.discarded_keys = metadata.idempotency.discarded.count();
         if let (None, Some(begun)) = (published.history, metadata.history) {
             published.readers.intact_from.store(begun.compacted, Ordering::SeqCst);
         }
@@ -396,6 +397,7 @@ pub(super) struct Published {
     pub(super) etcd_addresses: EtcdAddresses,
     pub(super) registrations: BTreeMap<String, Registration>,
     pub(super) idempotency_records: usize,
+    pub(super) discarded_keys: usize,
     /// The engine that has this history. During the installation of a snapshot it is still the old one.
     pub(super) engine: EngineHandle,
     pub(super) readers: Arc<ReaderState>,
@@ -413,6 +415,7 @@ impl Published {
             etcd_addresses: metadata.etcd_addresses.clone(),
             registrations: metadata.registrations.clone(),
             idempotency_records: metadata.idempotency.len(),
+            discarded_keys: metadata.idempotency.discarded.count(),
             engine,
             readers: Arc::new(ReaderState {
                 intact_from: metadata.history.unwrap_or_default().compacted.into(),

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use vaultdb_kv::{Applied, ApplyResult, Command, Condition, ConditionalWrite, IdempotencyKey, Write};
+use vaultdb_kv::{
+    version, Applied, ApplyResult, Command, Condition, ConditionalWrite, IdempotencyKey, Write,
+};
 use vaultdb_storage::{LogId, Op, StateMachine, StoreOptions};
 
 use crate::common::store::{key, open, tiny, transfer};
@@ -34,6 +36,20 @@ impl Log {
     fn apply(&mut self, conditional: ConditionalWrite) -> Applied {
         let entry = self.entry(conditional);
         self.store.apply(&[entry]).unwrap().pop().unwrap()
+    }
+
+    fn raise_version(&mut self, to: u32) {
+        self.index += 1;
+        let entry =
+            (LogId { term: self.term, index: self.index }, Op::Command(Command::RaiseVersion { to }.into()));
+        self.store.apply(&[entry]).unwrap();
+    }
+
+    fn reopen(mut self, dir: &Path) -> Self {
+        self.store.flush().unwrap();
+        drop(self.store);
+        self.store = open(dir);
+        self
     }
 
     /// Sets key 1 with an idempotency key.
@@ -122,6 +138,7 @@ fn repeated_request_is_not_applied_again() {
 }
 
 /// The oldest record is removed first, in one batch, in many, and with a restart after each.
+/// A node must replay the log of an earlier cluster version with the same results.
 #[test]
 fn records_are_bounded() {
     let records_max = tiny().idempotency.records_max;
@@ -218,6 +235,78 @@ fn records_survive_restarts_and_snapshots() {
         assert_eq!(records_of(&mut log), answers, "in memory: {in_memory}");
         log.leader_ms += 1;
         assert_ne!(records_of(&mut log), answers, "in memory: {in_memory}");
+    }
+}
+
+/// Returns a log in which the record of "first" has been discarded.
+fn log_with_discarded_record(store: StateMachine) -> Log {
+    let mut log = Log::new(store);
+    log.raise_version(version::DISCARDED_KEYS);
+    log.named("first", "one");
+    records_of(&mut log);
+    log
+}
+
+fn is_discarded(log: &mut Log) -> bool {
+    let before = log.store.revision();
+    let is_discarded = log.named("first", "one").result == ApplyResult::ResponseDiscarded;
+    assert_eq!(log.store.revision() == before, is_discarded);
+    is_discarded
+}
+
+#[test]
+fn no_number_of_later_requests_lets_a_retry_be_applied_again() {
+    let records_max = tiny().idempotency.records_max;
+    for later in [records_max - 1, records_max, 50 * records_max] {
+        for batch in [1, 4, 1_000] {
+            let mut log = Log::new(StateMachine::in_memory(tiny()));
+            log.raise_version(version::DISCARDED_KEYS);
+            let mut entries = vec![log.entry(named("first", "x"))];
+            entries.extend((0..later).map(|n| log.entry(named(&format!("later-{n}"), "x"))));
+            entries.push(log.entry(named("first", "x")));
+            let answers: Vec<_> =
+                entries.chunks(batch).flat_map(|run| log.store.apply(run).unwrap()).collect();
+            let expected =
+                if later < records_max { ApplyResult::Set } else { ApplyResult::ResponseDiscarded };
+            assert_eq!(answers.last().unwrap().result, expected, "{later} later, batches of {batch}");
+            assert_eq!(log.store.revision(), answers[0].revision + later as u64);
+        }
+    }
+}
+
+#[test]
+fn discarded_keys_survive_restarts_and_snapshots() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let mut restarted = log_with_discarded_record(open(dirs[0].path())).reopen(dirs[0].path());
+    assert!(is_discarded(&mut restarted));
+
+    let in_memory = || StateMachine::in_memory(tiny());
+    for (store, peer) in [(open(dirs[1].path()), open(dirs[2].path())), (in_memory(), in_memory())] {
+        let mut log = log_with_discarded_record(store);
+        let snapshot = log.store.build_snapshot().unwrap();
+        peer.install_snapshot(&transfer(&snapshot, &peer, 1_000)).unwrap();
+        log.store = peer;
+        assert_eq!(log.store.discarded_keys(), 1);
+        assert!(is_discarded(&mut log));
+    }
+}
+
+#[test]
+fn discarded_keys_expire_in_memory_and_on_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = log_with_discarded_record(open(dir.path())).reopen(dir.path());
+    log.leader_ms += tiny().idempotency.key_lifetime().as_millis() as u64;
+    assert!(!is_discarded(&mut log));
+    assert_eq!(log.store.discarded_keys(), 0);
+    assert_eq!(log.reopen(dir.path()).store.discarded_keys(), 0);
+}
+
+#[test]
+fn a_client_that_retries_an_unknown_outcome_for_ever_is_never_applied_again() {
+    let mut log = log_with_discarded_record(StateMachine::in_memory(tiny()));
+    for _ in 0..5 {
+        log.leader_ms += tiny().idempotency.retention_ms - 1;
+        assert!(is_discarded(&mut log));
     }
 }
 

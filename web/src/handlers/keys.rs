@@ -187,6 +187,7 @@ async fn submit(
             "this Idempotency-Key was already used for a different request".into(),
         ),
         ApplyResult::Refused(refusal) => return Err(Problem::from(refusal).of_write()),
+        ApplyResult::ResponseDiscarded => return Err(WriteError::response_discarded().into()),
         ApplyResult::OverQuota(exceeded) => (Code::OverQuota, None, exceeded.to_string().into()),
         ApplyResult::None
         | ApplyResult::Set
@@ -211,7 +212,7 @@ pub(crate) fn explain_unknown(error: impl Into<Problem>, has_idempotency_key: bo
     let mut problem: Problem = error.into();
     if problem.applied == Some(Effect::Unknown) {
         problem.detail.to_mut().push_str(match has_idempotency_key {
-            true => "; repeat it with the same Idempotency-Key: it is applied at most once",
+            true => "; a retry with the same Idempotency-Key within ten minutes is applied at most once",
             false => "; only a write with an Idempotency-Key can be repeated safely",
         });
     }

@@ -2,6 +2,7 @@
 
 use vaultdb_actors::ProposeError;
 use vaultdb_kit::fake_node::Reaction;
+use vaultdb_kv::{version, Command, ConditionalWrite, IdempotencyKey, Key, Write};
 
 use crate::client::Answer;
 use crate::server::TestServer;
@@ -85,6 +86,41 @@ fn idempotency_keys() {
         let deleted = server.with_head("DELETE", "/v1/kv/a", "Idempotency-Key: gone", "");
         assert_eq!(deleted.ok(), serde_json::json!({"deleted": true, "revision": 5}));
     }
+}
+
+#[test]
+fn a_retry_after_its_response_was_discarded_is_unknown_and_changes_nothing() {
+    let server = TestServer::start();
+    server.fake.commit(Command::RaiseVersion { to: version::DISCARDED_KEYS });
+    let requests = [
+        ("PUT", "/v1/kv/a", "1"),
+        ("PUT", "/v1/kv/leased?ttl=1h", "1"),
+        ("POST", "/v1/incr/count", ""),
+        ("POST", "/v1/incr/window?ttl=1h", ""),
+        ("POST", "/v1/move?key=a&to=b", ""),
+        ("POST", "/v1/leases", r#"{"ttl": "1h"}"#),
+        ("DELETE", "/v1/kv/b", ""),
+    ];
+    let send_all = || {
+        let requests = requests.iter().enumerate();
+        requests.map(|(n, (method, path, body))| {
+            server.with_head(method, path, &format!("Idempotency-Key: k{n}"), body)
+        })
+    };
+    send_all().for_each(|first| drop(first.ok()));
+
+    let absent = Write::Delete { key: Key::new("absent").unwrap() };
+    let mut revision = 0;
+    for n in 0..102_000 {
+        let key = IdempotencyKey::new(format!("other-{n}")).unwrap();
+        let write = ConditionalWrite::new(absent.clone(), Vec::new(), Some(key));
+        revision = server.fake.commit(Command::ConditionalWrite(write.into())).applied.revision;
+    }
+
+    for retry in send_all().chain(send_all()) {
+        assert_eq!(retry.problem(504, "outcome_unknown")["applied"], "unknown");
+    }
+    assert_eq!(server.put("/v1/kv/next", "").ok()["revision"], revision + 1);
 }
 
 /// A malformed header is refused by name on every write, and nothing is written.

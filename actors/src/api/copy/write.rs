@@ -9,7 +9,7 @@ use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::transaction::{Operation, Txn};
 use vaultdb_kv::{
     version, ApplyResult, Consistency, IdempotencyKey, Key, KeySet, Limits, Overload, ReadError, Refusal,
-    Revision, TxnError,
+    Revision, TxnError, WriteError,
 };
 use vaultdb_storage::History;
 
@@ -51,6 +51,7 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
                 Progress::Applied { before, revision } => {
                     return Ok(recall(worker, order, before, revision, deadline).await?)
                 }
+                Progress::Unknown => return Err(TxnError::from(WriteError::response_discarded()).into()),
                 Progress::Exhausted => break,
             },
         };
@@ -86,7 +87,12 @@ fn write_that_never_runs(order: &CopyOrder) -> Operation {
 /// What has become of the attempts of a request.
 enum Progress {
     Next(IdempotencyKey),
-    Applied { before: Revision, revision: Revision },
+    Applied {
+        before: Revision,
+        revision: Revision,
+    },
+    /// The response to an attempt has been discarded.
+    Unknown,
     Exhausted,
 }
 
@@ -99,7 +105,11 @@ async fn find_progress(
     let find = move |history: &History<'_>| {
         for key in (0..PART_ATTEMPTS_MAX).map(|attempt| request.derive(&attempt)) {
             let Some(answer) = history.answer_to(&key)? else { return Ok(Progress::Next(key)) };
-            let ApplyResult::Txn(outcome) = answer.result else { continue };
+            let outcome = match answer.result {
+                ApplyResult::Txn(outcome) => outcome,
+                ApplyResult::ResponseDiscarded => return Ok(Progress::Unknown),
+                _ => continue,
+            };
             // The first step tells whether the comparisons have held.
             if outcome.steps.first() == Some(&1) {
                 let before = answer.revision - Revision::from(outcome.changed);

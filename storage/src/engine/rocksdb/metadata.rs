@@ -154,6 +154,12 @@ pub(crate) fn load(db: &DB) -> Result<Metadata, StorageError> {
         metadata.idempotency.push(index, key_layout::decode("an idempotency record", stored)?);
         Ok(())
     })?;
+    for_each_under(db, key_layout::DISCARDED_KEYS, |index, stored| {
+        let what = "a block of idempotency keys";
+        let index = key_layout::decode_number(what, index)?;
+        metadata.idempotency.discarded.push(index, &key_layout::decode(what, stored)?);
+        Ok(())
+    })?;
     for_each_under(db, key_layout::TERM, |term, stored| {
         let term = key_layout::decode_number("a term", term)?;
         metadata.terms.insert(term, key_layout::decode("a term", stored)?);
