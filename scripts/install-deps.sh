@@ -112,7 +112,7 @@ find_missing() {
         have systemd-analyze || need systemd-analyze systemd
         ;;
     patroni)
-        have patroni || need patroni patroni python3-etcd
+        any_exists /usr/bin/python3 || need /usr/bin/python3 python3
         have initdb || any_exists /usr/lib/postgresql/*/bin/initdb || need initdb postgresql
         ;;
     esac

@@ -15,12 +15,13 @@ use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_actors::{fairness, leaderless, Deadline, WorkerHandle, LEADERLESS_BRIEFLY};
 use vaultdb_edge::{audit_name, owned_leases, AuditEntry, Caller, OpenCall, TimedRequest};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
-use vaultdb_kv::{LeaseId, Need};
+use vaultdb_kv::{LeaseId, Need, Revision};
 
 use crate::answer::AnswerBody;
 use crate::error::Error;
 use crate::method::{Access, Method};
 use crate::outbox::Unsent;
+use crate::proto::etcdserverpb::ResponseHeader;
 use crate::wire::{parse_timeout, Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -41,6 +42,8 @@ pub(crate) struct Call {
     pub(crate) caller: Caller,
     /// Whether the client prefers an error to waiting for a leader.
     pub(crate) requires_leader: bool,
+    /// The applied term before a serializable read. The node may catch up while it reads, so a later term could be newer than the data.
+    pub(crate) term_before_read: Option<u64>,
     /// For the audit log.
     pub(crate) names: Vec<String>,
     started: Instant,
@@ -69,6 +72,14 @@ impl Call {
         call
     }
 
+    /// Returns the header of a response with keys.
+    pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        match self.term_before_read {
+            Some(term) => self.worker.header_in(term, revision),
+            None => self.worker.header(revision),
+        }
+    }
+
     fn uncounted(
         worker: Rc<Worker>,
         client: Client,
@@ -90,6 +101,7 @@ impl Call {
             deadline: started + timeout.min(Duration::from_millis(REQUEST_TIMEOUT_MS_MAX)),
             own_deadline: own_timeout.map(|timeout| started + timeout),
             requires_leader: headers.get(has_leader).is_some_and(|wanted| wanted == "true"),
+            term_before_read: None,
             names: Vec::new(),
             started,
             is_write: false,

@@ -135,12 +135,20 @@ impl Worker {
     }
 
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        self.header_in(self.node.applied_term(), revision)
+    }
+
+    /// Returns the header of a response from a state that has an entry of `applied_term`.
+    ///
+    /// A response has everything that was committed before the term in its header. Patroni relies on that to skip a member that is
+    /// behind. The current term of such a member is already the newest one, so it must not be used.
+    pub(crate) fn header_in(&self, applied_term: u64, revision: Revision) -> Option<ResponseHeader> {
         let (cluster_id, member_id) = *self.ids.get()?;
         Some(ResponseHeader {
             cluster_id,
             member_id,
             revision: revision as i64,
-            raft_term: self.node.leadership().term,
+            raft_term: applied_term.max(self.node.acknowledged_term(revision)),
         })
     }
 }

@@ -9,6 +9,7 @@ import pathlib
 import pwd
 import shutil
 import subprocess
+import sys
 import tempfile
 import threading
 
@@ -17,6 +18,8 @@ import yaml
 
 import servers
 
+PATRONI = "patroni[etcd3,psycopg2-binary]==4.1.6"
+INSTALL_SECONDS_MAX = 300
 WRITE_INTERVAL_SECONDS = 0.1
 LOG_TAIL_LINES = 60
 # PostgreSQL refuses to run as root.
@@ -29,12 +32,21 @@ def temporary_home():
     with tempfile.TemporaryDirectory(prefix="vaultdb-test.", dir=servers.DATA_ROOT) as directory:
         if ACCOUNT:
             shutil.chown(directory, ACCOUNT["user"])
+        install_patroni(pathlib.Path(directory))
         yield pathlib.Path(directory)
+
+
+def install_patroni(home):
+    """The owner of the databases may be unable to read this user's Python and caches, so Patroni gets the system's Python."""
+    system_python = shutil.which("python3", path=os.defpath)
+    subprocess.run([system_python, "-m", "venv", "--without-pip", home / "patroni"], check=True, timeout=INSTALL_SECONDS_MAX)
+    pip = [sys.executable, "-m", "pip", "--python", home / "patroni/bin/python", "--disable-pip-version-check"]
+    subprocess.run([*pip, "install", "--quiet", PATRONI], check=True, timeout=INSTALL_SECONDS_MAX, umask=0o022)
 
 
 def as_owner(home):
     """Options for a subprocess. It inherits no variables that would configure Patroni or PostgreSQL."""
-    return ACCOUNT | {"shell": True, "cwd": home, "env": {"HOME": str(home), "PATH": PATH, "LANG": "C.UTF-8"}}
+    return ACCOUNT | {"shell": True, "cwd": home, "env": {"HOME": str(home), "PATH": f"{home}/patroni/bin:{PATH}", "LANG": "C.UTF-8"}}
 
 
 def output(home, command):

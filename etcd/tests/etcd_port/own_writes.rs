@@ -1,4 +1,5 @@
-//! A serializable read sees the writes that its node has acknowledged, and still works without a leader.
+//! A serializable read sees the writes that its node has acknowledged, and still works without a leader. Its term is
+//! that of its data.
 
 use serde_json::{json, Value};
 use vaultdb_kit::fake_node::Reaction;
@@ -49,6 +50,21 @@ fn serializable_reads_give_up_once_on_a_write_that_never_arrives() {
             }
             let reads = server.fake.reads.lock().unwrap();
             assert_eq!(reads.iter().filter(|(wanted, _)| wanted.min_revision.is_some()).count(), 1);
+        },
+    );
+}
+
+#[test]
+fn a_member_that_has_applied_nothing_of_a_new_term_reports_the_old_one() {
+    run(
+        |_| (),
+        async |server| {
+            let client = Client::connect(server).await;
+            server.fake.lead(Some(1));
+            assert_eq!(read(&client).await["header"]["raft_term"], "1");
+            let status = client.gateway("maintenance/status", &json!({})).await;
+            assert_eq!(status["header"]["raft_term"], "1");
+            assert_eq!(status["raftTerm"], "2");
         },
     );
 }

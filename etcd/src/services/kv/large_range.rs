@@ -28,7 +28,7 @@ pub(super) async fn answer(call: &Call, get: Get) -> Result<AnswerBody, Error> {
     let (wire, outbox) = (call.wire, call.client.outbox.clone());
     let (format, fresh) = (items::format(wire), Consistency::Stale.into());
     let mut pages = RangePages::begin(&call.worker.node, get, format, fresh, call.scan_deadline()).await?;
-    let header = call.worker.header(pages.current);
+    let header = call.header(pages.current);
     let Some(first) = pages.next().await? else {
         return Ok(call.reply(&RangeResponse { header, ..tail(&pages, pages.more()) }));
     };

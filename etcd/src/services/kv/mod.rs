@@ -48,7 +48,7 @@ pub(crate) async fn range_stream(range: RangeRequest, call: &mut Call) -> Result
     let Some((_, OpAnswer::Found(found))) = answer.results.pop() else {
         unreachable!("the response to a read")
     };
-    let header = call.worker.header(revision);
+    let header = call.header(revision);
     Ok(call.reply_with(reservation, move || range_stream::message(response::range(header, found))).await)
 }
 
@@ -104,7 +104,7 @@ pub(crate) async fn txn(txn: TxnRequest, call: &mut Call) -> Result<AnswerBody, 
         fits?;
     }
     let Transacted { revision, answer, reservation } = run(call, txn, is_serializable).await?;
-    let header = call.worker.header(revision);
+    let header = call.header(revision);
     Ok(call.reply_with(reservation, move || response::txn(header, answer)).await)
 }
 
@@ -115,7 +115,7 @@ pub(crate) async fn compact(request: CompactionRequest, call: &Call) -> Result<A
         // The compaction has been applied, but any other error would tell the client that nothing was compacted.
         clean_history(&call.worker.node, oldest, call.deadline).await.map_err(|_| Error::TIMED_OUT)?;
     }
-    Ok(call.reply(&CompactionResponse { header: call.worker.header(revision) }))
+    Ok(call.reply(&CompactionResponse { header: call.header(revision) }))
 }
 
 fn check_write_size(call: &Call, bytes: usize) -> Result<(), Error> {
@@ -132,7 +132,7 @@ async fn run_one(call: &mut Call, operation: Operation, is_serializable: bool) -
 
 async fn reply_to_one(call: &Call, done: Transacted) -> AnswerBody {
     let Transacted { revision, answer: TxnAnswer { mut results, .. }, reservation } = done;
-    let header = call.worker.header(revision);
+    let header = call.header(revision);
     match results.pop().expect("an operation without a condition has run").1 {
         OpAnswer::Found(found) => call.reply_with(reservation, move || response::range(header, found)).await,
         OpAnswer::Set { before } => call.reply_with(reservation, move || response::put(header, before)).await,
@@ -158,6 +158,7 @@ async fn prepare(call: &mut Call, txn: &Txn, is_serializable: bool) -> Result<Tx
         call.confirm_token().await?;
     }
     call.check_attach(txn.attached_leases()).await?;
+    call.term_before_read = is_serializable.then(|| call.worker.node.applied_term());
     let level = if is_serializable { Consistency::Stale } else { Consistency::Linearizable };
     Ok(TxnOptions {
         limits: call.worker.shared.options.limits,

@@ -26,7 +26,7 @@ pub(super) async fn answer(call: &Call, get: Get) -> Result<AnswerBody, Error> {
     call.caller.depend_on_reading(get.keys.clone());
     let (format, fresh) = (items::format(Wire::Grpc), Consistency::Stale.into());
     let pages = RangePages::begin(&call.worker.node, get, format, fresh, call.scan_deadline()).await?;
-    let (header, outbox) = (call.worker.header(pages.current), call.client.outbox.clone());
+    let (header, outbox) = (call.header(pages.current), call.client.outbox.clone());
     let chunks = Box::new(Chunks { pages, header, page: None, is_complete: false });
     let messages = try_unfold((chunks, outbox), async |(mut chunks, outbox)| {
         Ok(chunks.next().await?.map(|bytes| (outbox.add(bytes, None), (chunks, outbox.clone()))))
