@@ -1,4 +1,4 @@
-//! A bucket in memory behind HTTP on loopback. It has the rules of Amazon's Object Lock and of Cloudflare's R2.
+//! A bucket in memory behind HTTP on loopback. It has the rules of Amazon's signatures and Object Lock, and of Cloudflare's R2.
 
 #![allow(clippy::unwrap_used)]
 
@@ -12,16 +12,20 @@ use base64::prelude::{Engine, BASE64_STANDARD};
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use reqwest::Url;
+use ring::hmac;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use vaultdb_kv::text::hex;
+use vaultdb_kv::Sha256;
 
 /// Objects in one page of a listing.
 pub const PAGE: usize = 3;
+pub const SECRET_KEY: &str = "b";
 
 pub struct Request {
     pub method: String,
-    pub key: String,
+    pub path: String,
     pub query: BTreeMap<String, String>,
-    headers: BTreeMap<String, String>,
+    pub headers: BTreeMap<String, String>,
     body: Vec<u8>,
 }
 
@@ -33,6 +37,8 @@ pub enum Quirk {
     /// Closes the connection after this many bytes of the body.
     BreaksAfter(usize),
     OmitsToken,
+    /// With this body, as a source of credentials does.
+    Answers(String),
 }
 
 type Rule = Box<dyn FnMut(&Request) -> Option<Quirk> + Send>;
@@ -83,6 +89,8 @@ fn serve(socket: impl Read + Write, bucket: &Mutex<Bucket>) -> io::Result<()> {
     let (status, header, body) = match quirk {
         Some(Quirk::HangsUp) => return Ok(()),
         Some(Quirk::Refuses(status, code)) => refusal(status, code),
+        Some(Quirk::Answers(ref text)) => (200, String::new(), text.clone().into()),
+        _ if !is_signed(&request) => refusal(403, "SignatureDoesNotMatch"),
         _ => bucket.answer(request, !matches!(quirk, Some(Quirk::OmitsToken))),
     };
     drop(bucket);
@@ -102,14 +110,35 @@ fn read_request(socket: &mut impl BufRead) -> io::Result<Request> {
     let headers: BTreeMap<_, _> = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let mut body = vec![0; headers.get("content-length").map_or(0, |bytes| bytes.parse().unwrap())];
     socket.read_exact(&mut body)?;
-    let key = url.path().strip_prefix("/bucket/").unwrap_or_default().to_owned();
     Ok(Request {
         method: first[0].to_owned(),
-        key,
+        path: url.path().to_owned(),
         query: url.query_pairs().into_owned().collect(),
         headers,
         body,
     })
+}
+
+/// Checks Signature Version 4 as Amazon S3 does: it must cover the body, `Host`, `Content-MD5` and every `x-amz-*` header.
+fn is_signed(Request { method, path, query, headers, body }: &Request) -> bool {
+    let field = |name| headers["authorization"].split_once(name).unwrap().1.split(',').next().unwrap();
+    let scope = field("Credential=").split_once('/').unwrap().1;
+    let names = field("SignedHeaders=");
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    let pairs = query.iter().map(|(name, value)| format!("{name}={}", String::from_iter(value.bytes().map(escape))));
+    let query = Vec::from_iter(pairs).join("&");
+    let lines = String::from_iter(names.split(';').flat_map(|name| [name, ":", &headers[name], "\n"]));
+    let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{}", hex(&Sha256::of(body)));
+    let text = format!("AWS4-HMAC-SHA256\n{}\n{scope}\n{}", headers["x-amz-date"], hex(&Sha256::of(canonical)));
+    let signature = scope.split('/').chain([&*text]).fold(format!("AWS4{SECRET_KEY}").into_bytes(), |key, part| {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
+    });
+    let must_be_signed = |name: &&String| ["host", "content-md5"].contains(&&***name) || name.starts_with("x-amz-");
+    headers.keys().filter(must_be_signed).all(|name| names.split(';').any(|signed| signed == name))
+        && hex(&signature) == field("Signature=")
 }
 
 /// The status, lines of the head, and the body.
@@ -125,7 +154,8 @@ fn checksum(bytes: &[u8]) -> String {
 
 impl Bucket {
     fn answer(&mut self, request: Request, has_tokens: bool) -> Answer {
-        let Request { method, key, query, headers, body } = request;
+        let Request { method, path, query, headers, body } = request;
+        let key = path.strip_prefix("/bucket/").unwrap_or_default().to_owned();
         let text = match &*method {
             "PUT" if headers.get("content-md5") != Some(&checksum(&body)) => {
                 return refusal(400, "InvalidDigest")

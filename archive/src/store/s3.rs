@@ -3,6 +3,7 @@
 //! Invariant: no request goes to a cloud's metadata address unless the operator has asked for that.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as ConfigKey};
@@ -12,7 +13,7 @@ use reqwest::Url;
 use super::authorities::Authorities;
 use super::cause::cause;
 use super::location::Access;
-use super::transport::Connector;
+use super::transport::{Connector, RetryPolicy};
 use crate::error::ArchiveError;
 
 /// Longest wait for an answer or its next bytes. It includes sending the request, which may have a part of 8 MiB.
@@ -22,6 +23,8 @@ const RETRIES_MAX: usize = 4;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// No retry begins later than this after the request.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(180);
+/// With this share of its time as the longest pause, a command waits up to 10 s between attempts.
+const PAUSE_SHARE: u32 = 60;
 
 pub(super) type Variables = BTreeMap<String, String>;
 
@@ -36,12 +39,25 @@ pub(super) fn connect(bucket: &str, variables: &Variables, access: Access) -> Re
     let builder = configure(variables.clone().into_iter(), access.machine_credentials)
         .map_err(ArchiveError::Setting)?;
     let authorities = authorities(variables, &builder).map_err(ArchiveError::Setting)?;
-    let builder = builder.with_http_connector(Connector { authorities, retry_policy: access.retry_policy });
+    let credentials = Arc::new(OnceLock::new());
+    let connector = Connector { authorities, retry_policy: access.retry_policy, credentials: credentials.clone() };
+    let builder = builder.with_http_connector(connector).with_retry(retries(access.retry_policy));
     // Fails only if the process has one already.
     #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let built = builder.with_bucket_name(bucket).build();
-    built.map_err(|error| ArchiveError::Setting(format!("cannot set up the S3 client: {}", cause(&error))))
+    let store = built.map_err(|error| ArchiveError::Setting(format!("cannot set up the S3 client: {}", cause(&error))))?;
+    credentials.get_or_init(|| Arc::downgrade(store.credentials()));
+    Ok(store)
+}
+
+fn retries(policy: Option<RetryPolicy>) -> RetryConfig {
+    let max_backoff = policy.map_or(RETRY_PAUSE_MAX, |policy| policy.time_max / PAUSE_SHARE);
+    RetryConfig {
+        backoff: BackoffConfig { max_backoff, ..BackoffConfig::default() },
+        max_retries: policy.map_or(RETRIES_MAX, |_| usize::MAX),
+        retry_timeout: policy.map_or(RETRY_TIME_MAX, |policy| policy.time_max),
+    }
 }
 
 /// `AWS_CA_BUNDLE` replaces the authorities of the system, as in Amazon's tools. So does `SSL_CERT_FILE`.
@@ -72,9 +88,7 @@ fn configure(
 ) -> Result<AmazonS3Builder, String> {
     // The default limits the time of a whole download.
     let client = ClientOptions::new().with_timeout_disabled().with_read_timeout(SILENCE_MAX);
-    let backoff = BackoffConfig { max_backoff: RETRY_PAUSE_MAX, ..BackoffConfig::default() };
-    let retry = RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX };
-    let mut builder = AmazonS3Builder::new().with_client_options(client).with_retry(retry);
+    let mut builder = AmazonS3Builder::new().with_client_options(client);
     for (name, value) in
         variables.filter(|(name, value)| name.starts_with("AWS_") && !value.trim().is_empty())
     {

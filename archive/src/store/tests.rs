@@ -13,7 +13,7 @@ use rustls::ServerConfig;
 use vaultdb_client::tls::provider;
 
 use super::archive::{Archive, Deletion};
-use super::fake_s3::{FakeS3, Quirk, PAGE};
+use super::fake_s3::{FakeS3, Quirk, PAGE, SECRET_KEY};
 use super::location::{Access, Location};
 use super::reader::ObjectReader;
 use super::transport::RetryPolicy;
@@ -41,14 +41,14 @@ fn open(
     // A proxy that is never used replaces that of the machine.
     let variables = [
         ("AWS_ACCESS_KEY_ID", "a"),
-        ("AWS_SECRET_ACCESS_KEY", "b"),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
         ("AWS_ENDPOINT_URL", &s3.url),
         ("AWS_PROXY_URL", &s3.url),
         ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
     ];
     let variables = variables.iter().chain(more).map(|&(name, value)| (name.into(), value.into())).collect();
     let location = Location::parse("s3://bucket/vault").unwrap();
-    Archive::open_with(&location, Access { retry_policy, ..Access::default() }, &variables)
+    Archive::open_with(&location, Access { retry_policy, machine_credentials: true, creates: false }, &variables)
 }
 
 fn content(bytes: usize) -> Vec<u8> {
@@ -96,12 +96,33 @@ async fn only_a_command_waits_and_only_for_a_time_and_for_what_may_pass() {
     };
     let expected = |cause, is_told| (format!("cannot list s3://bucket/vault: {cause}"), is_told);
     s3.follow(|_| Some(Quirk::Refuses(503, "SlowDown")));
-    assert_eq!(failure(retry_policy(2)).await, expected("gave up after 2s: SlowDown: no", true));
+    assert_eq!(failure(retry_policy(2)).await, expected("SlowDown: no", true));
     assert_eq!(failure(None).await, expected("SlowDown: no", false));
     s3.follow(|_| Some(Quirk::Refuses(403, "AccessDenied")));
     assert_eq!(failure(retry_policy(30)).await, expected("AccessDenied: no", false));
     s3.follow(|_| Some(Quirk::HangsUp));
     assert!(!failure(retry_policy(30)).await.1, "it waits for a store that has never answered");
+}
+
+#[tokio::test]
+async fn each_attempt_is_signed_with_the_keys_of_that_moment() {
+    let s3 = FakeS3::start(None);
+    let mut is_renewed = false;
+    s3.follow(move |request| match request.headers.get("x-amz-security-token") {
+        None => Some(Quirk::Answers(format!(
+            r#"{{"AccessKeyId":"a","SecretAccessKey":"{SECRET_KEY}","Token":"{is_renewed}","Expiration":"2020-01-01T00:00:00Z"}}"#
+        ))),
+        Some(_) if !std::mem::replace(&mut is_renewed, true) => Some(Quirk::Refuses(503, "SlowDown")),
+        Some(token) => (token == "false").then_some(Quirk::Refuses(400, "ExpiredToken")),
+    });
+    let role = [
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("AWS_SECRET_ACCESS_KEY", ""),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &s3.url),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "/dev/null"),
+        ("AWS_METADATA_ENDPOINT", &s3.url),
+    ];
+    write(&open(&s3, None, &role).unwrap(), full(1, 1), 1).await.unwrap();
 }
 
 #[tokio::test]

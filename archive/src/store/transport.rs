@@ -1,9 +1,10 @@
-//! Carries the signed requests of object_store to S3, and adds what that crate lacks: checksums that every store takes, long waits
-//! that the user is told of, and a look at `IsTruncated`.
+//! Sends each attempt of object_store to S3, and adds what that crate lacks: checksums that every store takes, a fresh signature,
+//! notices of long waits, and a look at `IsTruncated`. Only object_store repeats requests.
 //!
-//! Invariant: no page of a listing passes for the last one if the store says that more follow.
+//! Invariant: signing comes last, and no page of a listing passes for the last one if the store says that more follow.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -11,36 +12,38 @@ use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
+use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
-use object_store::ClientOptions;
+use object_store::{ClientOptions, CredentialProvider};
 use parking_lot::Mutex;
-use reqwest::Method;
-use vaultdb_kv::Backoff;
+use reqwest::{Method, StatusCode};
 
 use super::authorities::Authorities;
 use super::cause::{cause, element, summary};
 
 /// Of any answer but an object. A page of a listing with the longest names has 2 MB.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
-/// Not 501, by which a store says that it lacks a feature.
-const BUSY_STATUSES: [u16; 6] = [408, 429, 500, 502, 503, 504];
 /// These may also come with the status 200 or 400.
 const BUSY_CODES: [&str; 3] = ["SlowDown", "InternalError", "RequestTimeout"];
-/// A request is signed once, and S3 accepts a signature for 15 minutes.
+/// Until a server has answered, failures point to a wrong address or certificate, which no wait mends.
+const UNANSWERED_RETRIES_MAX: usize = 4;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(600);
-/// In [`RETRY_TIME_MAX`], that gives pauses from 100 ms to 10 s, and a notice every 30 s.
-const FIRST_PAUSE_SHARE: u32 = 6_000;
-const LONGEST_PAUSE_SHARE: u32 = 60;
-const NOTICE_SHARE: u32 = 20;
+const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
+/// Amazon's directory buckets have sessions, whose keys only object_store knows.
+const SESSION_HEADER: &str = "x-amz-s3session-token";
+
+/// The provider exists only once the client is built. The reference is weak, because the provider may have a transport itself.
+type Credentials = Arc<OnceLock<Weak<dyn CredentialProvider<Credential = AwsCredential>>>>;
 
 #[derive(Debug)]
 pub(super) struct Connector {
     /// `None`: those of the system.
     pub authorities: Option<Authorities>,
     pub retry_policy: Option<RetryPolicy>,
+    pub credentials: Credentials,
 }
 
 impl HttpConnector for Connector {
@@ -53,17 +56,23 @@ impl HttpConnector for Connector {
             ),
             None => ReqwestConnector::default().connect(options)?,
         };
-        let (has_answered, told_at) = Default::default();
-        Ok(HttpClient::new(Transport { client, retry_policy: self.retry_policy, has_answered, told_at }))
+        Ok(HttpClient::new(Transport {
+            client,
+            credentials: self.credentials.clone(),
+            retry_policy: self.retry_policy,
+            retries_left: UNANSWERED_RETRIES_MAX.into(),
+            told_at: Mutex::default(),
+        }))
     }
 }
 
 #[derive(Debug)]
 struct Transport {
     client: HttpClient,
+    credentials: Credentials,
     retry_policy: Option<RetryPolicy>,
-    /// Until then, a connection that fails points to a wrong address or certificate, which no wait mends.
-    has_answered: AtomicBool,
+    /// The first answer lifts this limit, and leaves only those of object_store.
+    retries_left: AtomicUsize,
     told_at: Mutex<Option<Instant>>,
 }
 
@@ -71,8 +80,16 @@ struct Transport {
 impl HttpService for Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         add_checksum(&mut request).await?;
-        let (response, text) = self.send_patiently(&request).await?;
-        if is_listing(&request) && response.status().is_success() {
+        self.sign(&mut request).await.map_err(|error| final_error(cause(&error)))?;
+        let is_listing = is_listing(&request);
+        let (mut response, text) = self.send(request).await.map_err(|error| self.classify(&error))?;
+        if is_busy(&response, &text) {
+            self.tell(&summary(&format!("{}: {text}", response.status())));
+            // object_store decides by the status alone.
+            if !response.status().is_server_error() {
+                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            }
+        } else if is_listing && response.status().is_success() {
             check_listing(&text).map_err(final_error)?;
         }
         Ok(response)
@@ -80,27 +97,27 @@ impl HttpService for Transport {
 }
 
 impl Transport {
-    /// All requests of an archive can be repeated: objects never change.
-    async fn send_patiently(&self, request: &HttpRequest) -> Result<(HttpResponse, String), HttpError> {
-        let Some(retry_policy) = self.retry_policy else { return self.send(request).await };
-        let mut wait = Wait::begin(retry_policy, &self.told_at);
-        loop {
-            let cause = match self.send(request).await {
-                Ok((response, text)) if is_busy(&response, &text) => {
-                    summary(&format!("{}: {text}", response.status()))
-                }
-                Err(error) if self.has_answered.load(Ordering::Relaxed) => cause(&error),
-                outcome => return outcome,
-            };
-            wait.pause(&cause).await.map_err(final_error)?;
-        }
+    /// Replaces the signature of object_store, which lacks the checksum, and whose keys may have expired since the first attempt.
+    async fn sign(&self, request: &mut HttpRequest) -> object_store::Result<()> {
+        let header = |name| request.headers().get(name)?.to_str().ok().map(str::to_owned);
+        let signed = header("authorization").filter(|_| header(SESSION_HEADER).is_none()).unwrap_or_default();
+        // Requests for credentials have no such scope.
+        let region = signed.split_once("/s3/aws4_request").and_then(|(scope, _)| scope.rsplit('/').next());
+        let Some((region, provider)) = region.zip(self.credentials.get().and_then(Weak::upgrade)) else {
+            return Ok(());
+        };
+        let hash = header("x-amz-content-sha256").and_then(|hex| decode_hex(&hex));
+        AwsAuthorizer::new(&*provider.get_credential().await?, "s3", region)
+            .with_sign_payload(hash.is_some())
+            .try_authorize(request, hash.as_deref())
     }
 
     /// Also returns the text of the answer, unless that is an object.
-    async fn send(&self, request: &HttpRequest) -> Result<(HttpResponse, String), HttpError> {
-        let response = self.client.execute(request.clone()).await?;
-        self.has_answered.store(true, Ordering::Relaxed);
-        if request.method() == Method::GET && !is_listing(request) && response.status().is_success() {
+    async fn send(&self, request: HttpRequest) -> Result<(HttpResponse, String), HttpError> {
+        let is_download = request.method() == Method::GET && !is_listing(&request);
+        let response = self.client.execute(request).await?;
+        self.retries_left.store(usize::MAX, Ordering::Relaxed);
+        if is_download && response.status().is_success() {
             return Ok((response, String::new()));
         }
         let ((head, mut body), mut bytes) = (response.into_parts(), BytesMut::new());
@@ -112,13 +129,37 @@ impl Transport {
         let text = String::from_utf8_lossy(&bytes).into_owned();
         Ok((HttpResponse::from_parts(head, Bytes::from(bytes).into()), text))
     }
+
+    /// Lets object_store repeat even a request that may have arrived: objects never change.
+    fn classify(&self, error: &HttpError) -> HttpError {
+        match self.retries_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
+            Err(_) => return final_error(cause(error)),
+            Ok(..=UNANSWERED_RETRIES_MAX) => {}
+            Ok(_) => self.tell(&cause(error)),
+        }
+        HttpError::new_boxed(HttpErrorKind::Request, cause(error).into())
+    }
+
+    fn tell(&self, cause: &str) {
+        let Some(RetryPolicy { time_max, tell }) = self.retry_policy else { return };
+        let mut told_at = self.told_at.lock();
+        if told_at.is_none_or(|at| at.elapsed() >= NOTICE_INTERVAL) {
+            *told_at = Some(Instant::now());
+            tell(&format!("waiting for object storage: {cause} (retrying for {}s in all)", time_max.as_secs()));
+        }
+    }
+}
+
+/// Returns `None` for `UNSIGNED-PAYLOAD`.
+fn decode_hex(hex: &str) -> Option<Vec<u8>> {
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect()
 }
 
 /// A bucket with Object Lock refuses uploads without a checksum. Every store knows `Content-MD5`, while many refuse the
-/// `x-amz-checksum-*` that object_store can send. Unlike those, it needs no signature.
+/// `x-amz-checksum-*` that object_store can send.
 async fn add_checksum(request: &mut HttpRequest) -> Result<(), HttpError> {
-    // Amazon's directory buckets, which have sessions, do not take it.
-    let is_in_the_way = |name: &str| name.starts_with("x-amz-checksum-") || name == "x-amz-s3session-token";
+    // Amazon's directory buckets do not take it.
+    let is_in_the_way = |name: &str| name.starts_with("x-amz-checksum-") || name == SESSION_HEADER;
     if request.method() != Method::PUT || request.headers().keys().any(|name| is_in_the_way(name.as_str())) {
         return Ok(());
     }
@@ -135,8 +176,9 @@ fn is_listing(request: &HttpRequest) -> bool {
     request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "list-type=2"))
 }
 
+/// With 501, a store says that it lacks a feature.
 fn is_busy(response: &HttpResponse, text: &str) -> bool {
-    BUSY_STATUSES.contains(&response.status().as_u16())
+    matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=599)
         || element(text, "Code").is_some_and(|code| BUSY_CODES.contains(&code))
 }
 
@@ -175,47 +217,6 @@ pub struct RetryPolicy {
 impl RetryPolicy {
     pub fn telling(tell: fn(&str)) -> Self {
         Self { time_max: RETRY_TIME_MAX, tell }
-    }
-}
-
-/// The wait of one request.
-struct Wait<'t> {
-    retry_policy: RetryPolicy,
-    began: Instant,
-    backoff: Backoff,
-    /// Shared, so that many requests at once give one notice.
-    told_at: &'t Mutex<Option<Instant>>,
-}
-
-impl<'t> Wait<'t> {
-    fn begin(retry_policy: RetryPolicy, told_at: &'t Mutex<Option<Instant>>) -> Self {
-        let backoff = Backoff::new(
-            retry_policy.time_max / FIRST_PAUSE_SHARE,
-            retry_policy.time_max / LONGEST_PAUSE_SHARE,
-        );
-        Self { retry_policy, began: Instant::now(), backoff, told_at }
-    }
-
-    /// Returns when the request is to be repeated. The error has the cause, if the time is over.
-    async fn pause(&mut self, cause: &str) -> Result<(), String> {
-        let RetryPolicy { time_max, tell } = self.retry_policy;
-        let Some(left) = time_max.checked_sub(self.began.elapsed()) else {
-            return Err(format!("gave up after {}s: {cause}", time_max.as_secs()));
-        };
-        if self.is_notice_due() {
-            tell(&format!("waiting for object storage: {cause} (retrying for up to {}s)", left.as_secs()));
-        }
-        tokio::time::sleep(self.backoff.next_pause()).await;
-        Ok(())
-    }
-
-    fn is_notice_due(&self) -> bool {
-        let mut told_at = self.told_at.lock();
-        let is_due = told_at.is_none_or(|at| at.elapsed() >= self.retry_policy.time_max / NOTICE_SHARE);
-        if is_due {
-            *told_at = Some(Instant::now());
-        }
-        is_due
     }
 }
 
