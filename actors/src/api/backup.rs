@@ -37,7 +37,6 @@ const PIPELINE_PAGE_BYTES: usize = 1 << 20;
 
 pub struct Backup {
     pub header: BackupHeader,
-    pub has_leases: bool,
     /// The credentials, which are read a moment after the revision of the backup.
     credentials: Option<(Arc<Tokens>, Option<ClusterSecret>)>,
     protection: Protection,
@@ -101,11 +100,10 @@ impl Backup {
             omitted: None,
             quotas: quotas::known(worker).by_prefix,
         };
-        let has_leases = !read_leases(worker, listing.clone(), None, 1, deadline).await?.is_empty();
         let credentials =
             worker.saved_credentials().filter(|_| header.cluster_version >= version::SAVED_CREDENTIALS);
         let credentials = credentials.map(|(recent, secret)| (recent.current().tokens.clone(), secret));
-        Ok(Self { header, has_leases, credentials, protection: Protection::Sealed, keys, listing, first })
+        Ok(Self { header, credentials, protection: Protection::Sealed, keys, listing, first })
     }
 
     /// Chooses how the credentials in the backup are protected. Without this call, they are sealed.
@@ -113,27 +111,27 @@ impl Backup {
         Self { protection, ..self }
     }
 
-    /// Returns the bytes of the backup. `format` is the newest one that the client reads. `timeout` applies to each page.
+    /// Leaves out the tokens, users and roles.
+    pub fn without_credentials(mut self) -> Self {
+        if self.credentials.take().is_some_and(|(tokens, _)| tokens.users().is_auth_enabled()) {
+            self.header.omitted = Some(BackupHeader::NO_CREDENTIALS.into());
+        }
+        self
+    }
+
+    /// Returns the bytes of the backup. `timeout` applies to each page.
     pub fn stream(
         mut self,
         worker: &WorkerHandle,
-        format: BackupFormat,
         timeout: Duration,
         padding: Padding,
     ) -> Result<impl Stream<Item = io::Result<Bytes>>, Overload> {
-        let credentials = self.credentials.take().filter(|_| format >= BackupFormat::V3);
-        let format = if credentials.is_some() { format } else { format.min(BackupFormat::V2) };
+        let credentials = self.credentials.take();
         if credentials.is_none() && worker.state().options.cluster_secrets.is_some() {
-            self.header.omitted = Some("tokens, users and roles, which need format 3".into());
+            self.header.omitted = Some(BackupHeader::NO_CREDENTIALS.into());
         }
-        let (encoder, beginning) = BackupEncoder::begin(&self.header, format, self.has_leases);
-        if self.has_leases && !encoder.holds_leases() {
-            log::warn!(
-                "a backup omits the leases, because its client reads only format {}: use vaultdb 0.3.0 or later",
-                format as u8
-            );
-            self.has_leases = false;
-        }
+        let format = if credentials.is_some() { BackupFormat::V3 } else { BackupFormat::V2 };
+        let (encoder, beginning) = BackupEncoder::begin(&self.header, format);
         let credentials =
             credentials.map(|(tokens, secret)| credential_frames(&tokens, secret.as_ref(), self.protection));
         let credentials = iter(credentials.into_iter().flatten().map(Content::Credentials).map(Ok));
@@ -165,8 +163,7 @@ impl Backup {
         timeout: Duration,
     ) -> LocalBoxStream<'static, io::Result<BackupPart>> {
         let keys = self.keys.pages_of(worker, streamed.clone(), self.first, pipeline.page_bytes(), timeout);
-        let leases = self.has_leases.then(|| lease_pages(worker.clone(), streamed, timeout));
-        let leases = iter(leases).flatten().map_ok(BackupPart::Leases);
+        let leases = lease_pages(worker.clone(), streamed, timeout).map_ok(BackupPart::Leases);
         pipeline.stage(leases.chain(keys.map_ok(BackupPart::Keys)))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use vaultdb_actors::leases::PAGE_ITEMS_MAX;
 use vaultdb_actors::{Backup, Padding};
-use vaultdb_kv::backup::{BackupFormat, Piece};
+use vaultdb_kv::backup::Piece;
 use vaultdb_kv::{
     version, BackupDecoder, Command, Consistency, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write,
 };
@@ -42,7 +42,7 @@ async fn a_backup_has_the_leases_that_later_writes_have_ended() {
     let backup = Backup::begin(&node.worker, Consistency::Stale.into(), within(20_000)).await.unwrap();
     write_sessions(&node);
 
-    let stream = backup.stream(&node.worker, BackupFormat::NEWEST, Duration::from_secs(20), Padding::None);
+    let stream = backup.stream(&node.worker, Duration::from_secs(20), Padding::None);
     let bytes = stream.unwrap().try_collect::<Vec<_>>().await.unwrap().concat();
     let mut saved = Vec::new();
     for piece in decode(&bytes) {
@@ -66,7 +66,7 @@ async fn backups_that_wait_for_their_clients_do_not_hold_up_another_one() {
     for _ in 0..4 {
         let backup = Backup::begin(&node.worker, Consistency::Stale.into(), within(20_000)).await.unwrap();
         let stream =
-            backup.stream(&node.worker, BackupFormat::NEWEST, Duration::from_secs(20), Padding::None);
+            backup.stream(&node.worker, Duration::from_secs(20), Padding::None);
         streams.push(stream.unwrap());
     }
     node.fake.commit(Command::Delete { key: key("49") });

@@ -48,7 +48,7 @@ fn marked_backup(cluster_id: &str, revision: Revision, mark: u64) -> Vec<u8> {
         omitted: None,
         quotas: Default::default(),
     };
-    let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::NEWEST, false);
+    let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::V2);
     [beginning, encoder.end()].concat()
 }
 

@@ -149,7 +149,7 @@ async fn upload(
         quotas: Default::default(),
     };
     let mut writer = target.writer(Object { revision, time_ms, kind, is_encrypted: false, bytes: 0 });
-    let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::V3, false);
+    let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::V3);
     writer.write([beginning.into()]).await?;
     for frame in credential_frames(&state.tokens, secret, Protection::Open) {
         writer.write([encoder.credentials(&frame).into()]).await?;

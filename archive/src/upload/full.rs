@@ -7,7 +7,7 @@ use std::time::Instant;
 use futures::TryStreamExt;
 use vaultdb_actors::{quotas, Backup, Measure, Padding, UsageRequest};
 use vaultdb_kv::backup::Protection;
-use vaultdb_kv::{unix_ms, BackupFormat, Consistency};
+use vaultdb_kv::{unix_ms, Consistency};
 
 use super::target::{Setback, Target, READ_TIMEOUT};
 use crate::object::Object;
@@ -35,7 +35,7 @@ pub(super) async fn upload(target: Target, backup: Backup) -> Result<(), Setback
     let object = Object { bytes: expected_bytes(&target).await, ..Object::of_backup(&backup.header) };
     let (revision, mut writer) = (object.revision, target.writer(object));
     let backup = backup.with_credentials(Protection::Open);
-    let pieces = backup.stream(&target.worker, BackupFormat::NEWEST, READ_TIMEOUT, Padding::None);
+    let pieces = backup.stream(&target.worker, READ_TIMEOUT, Padding::None);
     let mut pieces = pin!(pieces.map_err(|_| Setback::NotReady)?);
     while let Some(piece) = pieces.try_next().await.map_err(not_read)? {
         writer.write([piece]).await?;

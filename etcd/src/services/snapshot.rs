@@ -12,7 +12,7 @@ use tokio::time::timeout_at;
 use tonic::Code;
 use vaultdb_actors::{users, Backup, BackupPart, Padding};
 use vaultdb_etcd_data::{Auth, SnapshotWriter};
-use vaultdb_kv::backup::{BackupFormat, Piece};
+use vaultdb_kv::backup::{Piece, Protection};
 use vaultdb_kv::{Consistency, Need, ReadError};
 
 use super::maintenance::CLUSTER_VERSION;
@@ -46,8 +46,9 @@ pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBo
 
 async fn in_own_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
     let (node, timeout) = (&call.worker.node, call.worker.shared.options.request_timeout);
-    // The clients of this port cannot ask for a format, so they keep the one with which it began.
-    let blocks = begin(call).await?.stream(node, BackupFormat::V2, timeout, Padding::Etcd)?;
+    // With the hash of an admin's password, an operator could guess it.
+    let protection = if call.caller.may(&Need::Admin) { Protection::Open } else { Protection::Sealed };
+    let blocks = begin(call).await?.with_credentials(protection).stream(node, timeout, Padding::Etcd)?;
     Ok(blocks.map_err(not_read))
 }
 

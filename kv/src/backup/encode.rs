@@ -1,18 +1,15 @@
 //! Encodes the pages of a listing as a backup.
 
-use bytes::Buf;
-
 use super::credentials::CredentialFrame;
 use super::format::{
     BackupFormat, BLOCK, CHECKSUM_BYTES, FRAME_HEAD_BYTES, HAS_LEASE, HAS_VERSION, HEADER, LEASES,
-    LEASE_ID_BYTES, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
+    RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES,
 };
 use super::header::BackupHeader;
 use crate::lease::{Lease, LeaseTerms};
 use crate::limits::KEY_BYTES_MAX;
 use crate::listing::ListItem;
 use crate::sha256::Sha256;
-use crate::version;
 
 /// Appends an item to a block. This is the [`EncodeItem`](crate::EncodeItem) of the listings for backups.
 pub fn encode_record(item: &ListItem<'_>, out: &mut Vec<u8>) {
@@ -40,36 +37,22 @@ const _: () = assert!(KEY_BYTES_MAX < HAS_LEASE as usize, "{}", KEY_FITS);
 /// Encodes a backup in pieces, in constant memory.
 #[derive(Debug)]
 pub struct BackupEncoder {
-    format: BackupFormat,
-    has_leases: bool,
     hash: Sha256,
     keys: u64,
     bytes: u64,
 }
 
 impl BackupEncoder {
-    /// Returns an encoder and the first bytes of the backup. `format` is the newest one that the reader knows. `has_leases` says whether
-    /// the cluster had a lease when it was asked, after the revision of the backup.
-    pub fn begin(header: &BackupHeader, format: BackupFormat, has_leases: bool) -> (Self, Vec<u8>) {
-        let (format, text) = match header.cluster_version >= version::HISTORY {
-            true if format < BackupFormat::V2 => (format, header.reduced(has_leases).encode()),
-            // The cluster may still go back to release 0.4.0.
-            true if header.cluster_version < version::SAVED_CREDENTIALS => {
-                (BackupFormat::V2, header.encode())
-            }
-            true => (format, header.encode()),
-            // The cluster may still go back to release 0.2.0, and has nothing that format 2 adds.
-            false => (format.min(BackupFormat::V1), header.encode()),
-        };
+    /// Returns an encoder and the first bytes of the backup. Nodes write format 3 if credentials follow, and otherwise format 2.
+    pub fn begin(header: &BackupHeader, format: BackupFormat) -> (Self, Vec<u8>) {
         let mut out = format.magic();
-        push_frame(HEADER, &text, &mut out);
-        let mut encoder = Self { format, has_leases, hash: Sha256::default(), keys: 0, bytes: 0 };
+        push_frame(HEADER, &header.encode(), &mut out);
+        let mut encoder = Self { hash: Sha256::default(), keys: 0, bytes: 0 };
         encoder.count(&out);
         (encoder, out)
     }
 
-    /// Encodes the next frame of the credentials, right after the beginning. They need format 3, and the cluster version
-    /// [`version::SAVED_CREDENTIALS`].
+    /// Encodes the next frame of the credentials, right after the beginning. They need format 3.
     pub fn credentials(&mut self, frame: &CredentialFrame) -> Vec<u8> {
         let mut out = Vec::new();
         push_frame(frame.kind, &frame.payload, &mut out);
@@ -77,11 +60,7 @@ impl BackupEncoder {
         out
     }
 
-    pub fn holds_leases(&self) -> bool {
-        self.format >= BackupFormat::V2
-    }
-
-    /// Encodes at least one lease, in a format that [holds them](Self::holds_leases). All leases come before the first key.
+    /// Encodes at least one lease. All leases come before the first key.
     pub fn leases(&mut self, leases: &[Lease]) -> Vec<u8> {
         let mut payload = Vec::new();
         let mut out = Vec::new();
@@ -100,8 +79,6 @@ impl BackupEncoder {
 
     /// Encodes the next keys in ascending order. `records` is the output of [`encode_record`].
     pub fn block(&mut self, keys: usize, records: &[u8]) -> Vec<u8> {
-        let reduced = (self.format < BackupFormat::V2).then(|| without_flags(records, self.has_leases));
-        let (keys, records) = reduced.as_ref().map_or((keys, records), |(keys, records)| (*keys, records));
         let mut out = Vec::new();
         if keys > 0 {
             push_frame(BLOCK, records, &mut out);
@@ -132,32 +109,6 @@ impl BackupEncoder {
         self.hash.update(written);
         self.bytes += written.len() as u64;
     }
-}
-
-/// Returns the number of the records, and the records as formats 0 and 1 have them. If there are no leases, a key with one has expired
-/// since the revision of the backup. It is left out, as a restore of format 2 would delete it.
-fn without_flags(mut records: &[u8], has_leases: bool) -> (usize, Vec<u8>) {
-    let mut keys = 0;
-    let mut out = Vec::with_capacity(records.len());
-    while !records.is_empty() {
-        let flagged = records.get_u16();
-        let value_bytes = records.get_u32();
-        let revision = records.get_u64();
-        let has_version = flagged & HAS_VERSION != 0;
-        let is_leased = flagged & HAS_LEASE != 0;
-        records.advance(usize::from(has_version) * VERSION_BYTES + usize::from(is_leased) * LEASE_ID_BYTES);
-        let key_bytes = flagged & !(HAS_VERSION | HAS_LEASE);
-        let (key_and_value, rest) = records.split_at(usize::from(key_bytes) + value_bytes as usize);
-        records = rest;
-        if has_leases || !is_leased {
-            out.extend(key_bytes.to_be_bytes());
-            out.extend(value_bytes.to_be_bytes());
-            out.extend(revision.to_be_bytes());
-            out.extend_from_slice(key_and_value);
-            keys += 1;
-        }
-    }
-    (keys, out)
 }
 
 fn push_frame(kind: u8, payload: &[u8], out: &mut Vec<u8>) {

@@ -6,7 +6,7 @@ use crate::sha256::SHA256_BYTES;
 pub(super) const NAME: &[u8] = b"VaultDB backup\n";
 pub(super) const MAGIC_BYTES: usize = NAME.len() + 1 + CHECKSUM_BYTES;
 
-/// The request header in which a client names the newest format that it reads.
+/// The request header with which a client asks for format 2, which leaves out the credentials.
 pub const FORMAT_HEADER: &str = "vault-backup-format";
 
 /// Each release reads its own format and all earlier ones.
@@ -24,16 +24,6 @@ pub enum BackupFormat {
 
 impl BackupFormat {
     pub const NEWEST: Self = Self::V3;
-
-    /// Returns the newest format for a client that reads formats up to this number.
-    pub fn up_to(number: u8) -> Self {
-        match number {
-            0 => Self::V0,
-            1 => Self::V1,
-            2 => Self::V2,
-            _ => Self::NEWEST,
-        }
-    }
 
     pub(super) fn magic(self) -> Vec<u8> {
         match self {

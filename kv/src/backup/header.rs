@@ -34,25 +34,21 @@ pub struct BackupHeader {
 impl BackupHeader {
     /// The field `omitted` of an archive's object that has the tokens, users and roles alone. These words are a part of the format.
     pub const ONLY_CREDENTIALS: &str = "all keys and leases: this is no full backup";
+    /// The end of the field `omitted` if the cluster demanded credentials. These words are a part of the format, too.
+    pub const NO_CREDENTIALS: &str = "tokens, users and roles, which need format 3";
 
     pub fn has_only_credentials(&self) -> bool {
         self.omitted.as_deref() == Some(Self::ONLY_CREDENTIALS)
     }
 
-    /// For format 0 or 1, of a cluster that has more than they hold. Releases before 0.3.0 can restore it.
-    pub(super) fn reduced(&self, has_leases: bool) -> Self {
-        let mut header = Self { cluster_version: version::HISTORY - 1, ..self.clone() };
-        let mut omitted = "create revisions and versions of keys".to_owned();
-        if has_leases {
-            omitted.push_str("; leases, so their keys will not expire");
-            // The commands of those releases print this field, and none that they do not know.
-            header.version.push_str(" (leases are omitted: use vaultdb 0.3.0 or later to back them up)");
-        }
-        if !std::mem::take(&mut header.quotas).is_empty() {
-            omitted.push_str("; quotas");
-        }
-        omitted.extend(self.omitted.iter().map(|also| format!("; {also}")));
-        Self { omitted: Some(omitted), ..header }
+    /// Whether the cluster demanded credentials, which the backup does not have.
+    pub fn omits_credentials(&self) -> bool {
+        self.omitted.as_deref().is_some_and(|omitted| omitted.ends_with(Self::NO_CREDENTIALS))
+    }
+
+    /// Returns what the backup omits, unless that is only the credentials.
+    pub fn omitted_data(&self) -> Option<&str> {
+        self.omitted.as_deref().filter(|omitted| *omitted != Self::NO_CREDENTIALS)
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

@@ -8,7 +8,6 @@ use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
 use crate::listing::ListItem;
 use crate::tokens::Tokens;
 use crate::users::UserChange;
-use crate::version;
 
 fn header() -> BackupHeader {
     BackupHeader {
@@ -66,20 +65,19 @@ fn block(records: &[Record]) -> Vec<u8> {
 }
 
 fn backup_of(header: &BackupHeader, records: &[Record]) -> Vec<u8> {
-    let has_leases = records.iter().any(|(_, found)| found.lease.is_some());
-    backup_in(BackupFormat::NEWEST, has_leases, header, records)
+    backup_in(BackupFormat::V2, header, records)
 }
 
 /// With two records in each block.
-fn backup_in(format: BackupFormat, has_leases: bool, header: &BackupHeader, records: &[Record]) -> Vec<u8> {
-    let (mut encoder, mut out) = BackupEncoder::begin(header, format, has_leases);
-    if out[NAME.len()] == 3 {
+fn backup_in(format: BackupFormat, header: &BackupHeader, records: &[Record]) -> Vec<u8> {
+    let (mut encoder, mut out) = BackupEncoder::begin(header, format);
+    if format == BackupFormat::V3 {
         let secrets = ClusterSecrets::parse(&"s".repeat(32)).expect("valid");
         for frame in credential_frames(&tokens(), Some(secrets.current()), Protection::Open) {
             out.extend(encoder.credentials(&frame));
         }
     }
-    if has_leases && encoder.holds_leases() {
+    if records.iter().any(|(_, found)| found.lease.is_some()) {
         out.extend(encoder.leases(&[lease()]));
     }
     for part in records.chunks(2) {
@@ -130,7 +128,7 @@ fn decoding_returns_what_was_encoded() {
 /// Otherwise old backups would be unreadable.
 #[test]
 fn the_format_does_not_change() {
-    let bytes = backup_of(&BackupHeader { cluster_version: 1, ..header() }, &records()[1..2]);
+    let bytes = backup_in(BackupFormat::V1, &BackupHeader { cluster_version: 1, ..header() }, &records()[1..2]);
     let text =
         "cluster_id: c-1\nnode: node0\nversion: 0.1.0\nrevision: 9\nterm: 2\nlog_index: 12\ncluster_version: 1\ncreated_ms: 5\n";
     assert_eq!(&bytes[..25], b"VaultDB backup\n\x01\x90\x71\x08\x66H\0\0\0\x6e");
@@ -147,31 +145,6 @@ fn the_format_does_not_change() {
 }
 
 #[test]
-fn older_formats_keep_every_key_and_name_what_they_omit() {
-    let plain = |(key, stored): Record| {
-        (key, Versioned { created: stored.revision, version: 1, lease: None, ..stored })
-    };
-    let plain: Vec<Record> = records().into_iter().map(plain).collect();
-    for (format, beginning, cluster_version) in [
-        (BackupFormat::V0, &b"VaultDB backup\n\x01H"[..], 0),
-        (BackupFormat::V1, b"VaultDB backup\n\x01\x90", 1),
-    ] {
-        let bytes = backup_in(format, true, &header(), &records());
-        assert!(bytes.starts_with(beginning), "{format:?}");
-        let (found, keys, _) = decode(&bytes).expect("valid");
-        assert_eq!((found.cluster_version, &keys), (cluster_version, &plain));
-        assert!(
-            found.omitted.is_some_and(|text| text.contains("leases")) && found.version.contains("leases")
-        );
-
-        let (found, keys, _) = decode(&backup_in(format, false, &header(), &records())).expect("valid");
-        assert_eq!(keys, plain[..3], "the lease of the last key has ended");
-        assert_eq!(found.omitted.as_deref(), Some("create revisions and versions of keys"));
-        assert_eq!(found.version, header().version);
-    }
-}
-
-#[test]
 fn another_version_is_no_damage() {
     let refused = BackupDecoder::default().take(&magic(4));
     assert_eq!(refused, Err(DecodeError::UnknownFormat { found: 4, known: 3 }));
@@ -179,16 +152,15 @@ fn another_version_is_no_damage() {
 
 #[test]
 fn every_flipped_bit_and_every_truncation_is_detected() {
-    for format in [BackupFormat::V0, BackupFormat::V1, BackupFormat::V2] {
-        detects_damage(backup_in(format, true, &header(), &records()));
+    for format in [BackupFormat::V0, BackupFormat::V1] {
+        detects_damage(backup_in(format, &header(), &records()[..2]));
     }
+    detects_damage(backup_of(&header(), &records()));
 }
 
 #[test]
-fn format_3_has_the_credentials_once_the_cluster_is_upgraded() {
-    let at = |cluster_version| backup_of(&BackupHeader { cluster_version, ..header() }, &records());
-    assert_eq!(at(version::SAVED_CREDENTIALS - 1)[NAME.len()], 2);
-    let bytes = at(version::SAVED_CREDENTIALS);
+fn format_3_has_the_credentials() {
+    let bytes = backup_in(BackupFormat::V3, &header(), &records());
     assert!(bytes.windows(9).any(|frame| frame == b"C\0\0\0\x04\x01\x01r\0"));
     let (_, keys, summary) = decode(&bytes).expect("valid");
     assert_eq!((keys, summary.credentials.as_deref()), (records(), Some("0 tokens, 0 users, 1 role")));

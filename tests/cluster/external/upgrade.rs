@@ -6,6 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
+use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupFormat, BackupHeader};
+use vaultdb_kv::ListItem;
 use vaultdb_kv::Versions;
 
 use crate::core::backup::restore;
@@ -216,12 +218,28 @@ fn upgrade_from_the_previous_release() {
 /// A backup in the format of release 0.2.0 has its cluster version, so the restore leaves the values in their records.
 #[test]
 fn a_node_converts_the_values_of_an_earlier_release() {
-    let (source, value) = (Cluster::start(1), "v".repeat(5_000));
-    source.must_put(0, "large", &value);
-    let backup = source.ask(0, &Request::get("/v1/snapshot").header("Vault-Backup-Format", "1"));
+    let value = "v".repeat(5_000);
+    let header = BackupHeader {
+        cluster_id: "old".into(),
+        node: "node0".into(),
+        version: "0.2.0".into(),
+        revision: 2,
+        term: 1,
+        log_index: 5,
+        cluster_version: 1,
+        created_ms: 0,
+        mark: None,
+        omitted: None,
+        quotas: Default::default(),
+    };
+    let item = ListItem { key: b"large", value: Some(value.as_bytes()), revision: 2, created: 2, version: 1, lease: None };
+    let mut record = Vec::new();
+    encode_record(&item, &mut record);
+    let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::V1);
+    let backup = [beginning, encoder.block(1, &record), encoder.end()].concat();
     let mut cluster = Cluster::prepare(&Plan::nodes(1));
     let file = cluster.dir().join("backup");
-    std::fs::write(&file, backup.body).unwrap();
+    std::fs::write(&file, backup).unwrap();
     assert!(restore(&cluster, 0, &file).status.success());
     cluster.restart(0);
     eventually("the value is converted", FORM_LIMIT, || {

@@ -147,12 +147,15 @@ fn clients_work_after_the_restore_of_a_file_or_it_says_which_do_not() {
         assert_eq!([has("$2b$"), has(access::CLUSTER_SECRET), has(&site.token)], [has_hash, false, false]);
     }
     let unasked = site.cluster.ask(0, &Request::get("/v1/snapshot"));
-    assert!(unasked.body.starts_with(b"VaultDB backup\n\x02"));
+    fs::write(site.path("plain"), unasked.body).unwrap();
 
     let same = site.secret_flag.clone();
     let printed = site.restore("operator", &[&same]);
     assert_says(&printed, &["restored credentials: 2 tokens, 1 user, 1 role", "are valid again"]);
     assert!(!printed.contains("cluster secret that"), "{printed}");
+    assert_eq!(site.clients_after_start(access::CLUSTER_SECRET), ALL);
+
+    site.restore("plain", &[&same]);
     assert_eq!(site.clients_after_start(access::CLUSTER_SECRET), ALL);
 
     assert_says(&site.restore("admin", &[&same, "--without-credentials"]), &["none, as asked"]);

@@ -71,37 +71,19 @@ fn complete_backup() {
     TestServer::starting().get("/v1/snapshot").problem(503, "starting");
 }
 
-/// With the headers that `vaultdb backup save` of each release sends.
 #[test]
-fn each_client_gets_a_format_that_it_reads() {
+fn every_client_gets_a_complete_backup_or_a_refusal() {
     let server = filled(1);
-    let format = |head: &str| {
+    for head in ["", "User-Agent: vaultdb\r\n", "User-Agent: curl/8.5.0\r\n", "Vault-Backup-Format: 9\r\n"] {
         let mut chunks = Chunks::get(server.conn(), "/v1/snapshot", head);
         let body: Vec<u8> = std::iter::from_fn(|| chunks.next().unwrap()).flatten().collect();
-        let omitted = decode(&body).expect("whole").0.omitted;
-        let format = if body[16] == b'H' { 0 } else { body[15] };
-        assert_eq!(omitted.is_some(), format < 2, "{head}");
-        format
-    };
-    for has_leases in [false, true] {
-        for (head, expected) in [
-            ("User-Agent: vaultdb\r\n", 0),
-            ("User-Agent: vaultdb/0.2.0\r\nAccept: */*\r\n", 1),
-            ("User-Agent: vaultdb/0.2.0\r\n", 2),
-            ("User-Agent: curl/8.5.0\r\nAccept: */*\r\n", if has_leases { 2 } else { 1 }),
-            ("User-Agent: curl/8.5.0\r\nAuthorization: Bearer vdb_x\r\n", 2),
-            ("Vault-Backup-Format: 0\r\n", 0),
-            ("Vault-Backup-Format: 1\r\n", 1),
-            ("Vault-Backup-Format: 2\r\n", 2),
-            ("Vault-Backup-Format: 9\r\n", 2),
-        ] {
-            assert_eq!(format(head), expected, "{head}, leases: {has_leases}");
-        }
-        server.put("/v1/kv/leased?ttl=1h", "x").ok();
+        assert!(body.starts_with(b"VaultDB backup\n\x02"), "{head}");
+        assert_eq!(decode(&body).expect("whole").0.omitted, None, "{head}");
     }
-    server
-        .call("GET", "/v1/snapshot", "Vault-Backup-Format: new\r\n", None)
-        .problem(400, "invalid_parameter");
+    for format in ["0", "1", "new"] {
+        let head = format!("Vault-Backup-Format: {format}\r\n");
+        server.call("GET", "/v1/snapshot", &head, None).problem(400, "invalid_parameter");
+    }
 }
 
 /// An error in the middle aborts the connection, and the received part is no valid backup.
