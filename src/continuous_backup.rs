@@ -134,13 +134,11 @@ impl ContinuousBackup {
              and the cluster secret: keep copies outside the cluster"
         );
         // On another node, a missing directory means that the share is not mounted. And no request may create one.
-        let creates = self.flag.as_ref() == Some(&order.location);
-        let (access, data_dir) = (
-            Access { creates, machine_credentials: self.machine_credentials, retry_policy: None },
-            self.data_dir.clone(),
-        );
-        let open = move || {
-            if let (false, Location::Directory(path), Some(data_dir)) = (creates, &location, &data_dir) {
+        let is_own_flag = self.flag.as_ref() == Some(&order.location);
+        let machine_credentials = self.machine_credentials;
+        let data_dir = self.data_dir.clone();
+        let open = move |is_new: bool| {
+            if let (false, Location::Directory(path), Some(data_dir)) = (is_own_flag, &location, &data_dir) {
                 if matches!((path.canonicalize(), data_dir.canonicalize()), (Ok(path), Ok(data)) if path.starts_with(&data))
                 {
                     return Err(ArchiveError::Setting(format!(
@@ -148,7 +146,10 @@ impl ContinuousBackup {
                     )));
                 }
             }
-            Archive::open(&location, access)
+            Archive::open(
+                &location,
+                Access { creates: is_own_flag && is_new, machine_credentials, retry_policy: None },
+            )
         };
         upload(worker, open, options, self.progress.clone()).await;
     }

@@ -49,7 +49,10 @@ fn needed_change(state: &NodeState, replica: &dyn Replica) -> Option<SettingsCha
     let change = SettingsChange::Announce { node, flags: state.options.settings.flags.clone(), members };
     let mut changed = Settings::clone(&settings);
     changed.apply(&change);
-    (changed != *settings).then_some(change)
+    // At an earlier cluster version, a new archive would count as begun, and so as vanished. The node's own flag counts meanwhile.
+    let must_wait = status.version < version::ARCHIVE_STATE
+        && changed.archive().is_some_and(|archive| Some(archive) != settings.archive());
+    (changed != *settings && !must_wait).then_some(change)
 }
 
 /// An operator may expect that removing a flag turns its setting off.

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use tokio::sync::{watch, Semaphore};
 use tokio::time::timeout_at;
 use vaultdb_consensus::Consensus;
-use vaultdb_kv::settings::Setting;
+use vaultdb_kv::settings::{ArchiveState, Setting};
 use vaultdb_kv::{Consistency, Health, ReadError};
 use vaultdb_storage::StateMachine;
 
@@ -249,7 +249,9 @@ impl NodeState {
     pub fn health_report(&self) -> HealthReport {
         let actors = self.actors();
         let mut states: Vec<_> = actors.iter().map(|actor| actor.state()).chain(&self.passive).collect();
-        states.retain(|state| state.id != ComponentId::Backup || self.options.backup.is_on());
+        let is_restored = |store: &StateMachine| store.settings().archive_state == ArchiveState::Restored;
+        let needs_backup = self.options.backup.is_on() || self.store().is_some_and(is_restored);
+        states.retain(|state| state.id != ComponentId::Backup || needs_backup);
         states.sort_by_key(|state| state.id);
         let components: Vec<_> =
             states.chunk_by(|one, next| one.id.name() == next.id.name()).map(merge_health).collect();

@@ -11,6 +11,11 @@ pub enum ArchiveError {
     Store { action: &'static str, location: String, cause: String },
     #[error("{location} is the archive of another cluster, {owner}: restore from it, or back up to another location")]
     OtherCluster { location: String, owner: String },
+    #[error(
+        "the archive in {location} has vanished, so nothing is uploaded: mount its share or bring its objects back, or begin a new \
+         archive with `vaultdb config set backup_to {location}`"
+    )]
+    Vanished { location: String },
     #[error("{object} is missing")]
     Missing { object: String },
     #[error("{object} is damaged: {reason}")]

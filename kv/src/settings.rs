@@ -13,6 +13,7 @@ use crate::decode;
 use crate::etcd_member::{EtcdMember, MemberEvent};
 use crate::member::decode_node_name;
 use crate::quota::{Quota, Quotas};
+use crate::version;
 
 /// The longest list of recipients fits: 16 post-quantum keys.
 pub const TEXT_BYTES_MAX: usize = 32 * 1024;
@@ -162,6 +163,11 @@ pub enum SettingsChange {
     },
     /// `None` removes the quota. From the cluster version [`QUOTAS`](crate::version::QUOTAS) on.
     SetQuota { prefix: String, quota: Option<Quota>, now_ms: u64 },
+    /// By the leader: it has seen a full backup of the cluster here. From the cluster version [`version::ARCHIVE_STATE`] on.
+    NoteArchive {
+        #[serde(deserialize_with = "decode_text")]
+        location: Arc<str>,
+    },
 }
 
 impl SettingsChange {
@@ -175,8 +181,21 @@ impl SettingsChange {
             }
             Self::DescribeMember { member, .. } => member.bytes(),
             Self::SetQuota { prefix, .. } => prefix.len(),
+            Self::NoteArchive { location } => location.len(),
         }
     }
+}
+
+/// What the cluster remembers of the archive that `backup_to` names (ADR 35).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum ArchiveState {
+    /// The cluster may write its first backup there.
+    #[default]
+    New,
+    /// The archive has had a backup. If it has none, it has vanished.
+    Begun,
+    /// The cluster was restored from an archive, and `backup_to` has had no value since.
+    Restored,
 }
 
 /// Part of the replicated state.
@@ -192,6 +211,9 @@ pub struct Settings {
     /// They are stored apart, since release 0.5.0 does not know them.
     #[serde(skip)]
     pub quotas: Quotas,
+    /// It is stored apart, since release 0.9.0 does not know it.
+    #[serde(skip)]
+    pub archive_state: ArchiveState,
 }
 
 impl Settings {
@@ -220,8 +242,14 @@ impl Settings {
         flags.filter(move |(_, flag)| Some(*flag) != value)
     }
 
-    fn archive(&self) -> Option<Arc<str>> {
+    pub fn archive(&self) -> Option<Arc<str>> {
         self.get(Setting::BackupTo)?.0.text().cloned()
+    }
+
+    /// A cluster that cannot record it yet must assume that it has begun its archive.
+    pub fn has_begun_archive(&self, cluster_version: u32) -> bool {
+        self.archive_state == ArchiveState::Begun
+            || (cluster_version < version::ARCHIVE_STATE && self.archive().is_some())
     }
 
     pub fn apply(&mut self, change: &SettingsChange) {
@@ -232,7 +260,16 @@ impl Settings {
                 self.etcd_members.insert(node.clone(), event.apply(known, member.clone()));
             }
             SettingsChange::SetQuota { prefix, quota, now_ms } => self.quotas.set(prefix, *quota, *now_ms),
+            SettingsChange::NoteArchive { location } => {
+                if archive.as_ref() == Some(location) {
+                    self.archive_state = ArchiveState::Begun;
+                }
+            }
             SettingsChange::Set(values) => {
+                // An operator who names the same archive again allows a new beginning.
+                if matches!(values.get(&Setting::BackupTo), Some(Some(_))) {
+                    self.archive_state = ArchiveState::New;
+                }
                 for (setting, value) in values {
                     match value {
                         Some(value) => self.values.insert(*setting, (value.clone(), Origin::Operator)),
@@ -260,6 +297,14 @@ impl Settings {
         }
         if archive.is_none() || archive != self.archive() {
             self.announced.clear();
+        }
+        let is_outdated = match self.archive_state {
+            ArchiveState::New => false,
+            ArchiveState::Begun => archive != self.archive(),
+            ArchiveState::Restored => self.get(Setting::BackupTo).is_some(),
+        };
+        if is_outdated {
+            self.archive_state = ArchiveState::New;
         }
     }
 }
@@ -312,6 +357,39 @@ mod tests {
             );
         }
         assert_eq!(settings, Settings::default());
+    }
+
+    #[test]
+    fn only_an_operator_or_another_location_allows_a_new_archive() {
+        use ArchiveState::{Begun, New, Restored};
+        let text = |location: &str| SettingValue::Text(location.into());
+        let flag = |value| SettingsChange::Announce {
+            node: "a".into(),
+            flags: [(Setting::BackupTo, value)].into(),
+            members: vec!["a".into()],
+        };
+        let operator = |value| SettingsChange::Set([(Setting::BackupTo, value)].into());
+        let note = |location: &str| SettingsChange::NoteArchive { location: location.into() };
+        let mut settings = Settings { archive_state: Restored, ..Settings::default() };
+        for (change, expected, what) in [
+            (starts("a", Some(1), "a"), Restored, "another flag"),
+            (operator(None), Restored, "a reset is no decision"),
+            (flag(SettingValue::Off), New, "off is one"),
+            (flag(text("/a")), New, "the first archive"),
+            (note("/b"), New, "a late note of another archive"),
+            (note("/a"), Begun, "the first backup"),
+            (flag(text("/a")), Begun, "a restart"),
+            (set(Some(2)), Begun, "another setting"),
+            (operator(None), Begun, "a reset to the same flag"),
+            (flag(text("/b")), New, "another archive"),
+            (note("/b"), Begun, "its first backup"),
+            (operator(Some(text("/b"))), New, "an operator"),
+        ] {
+            settings.apply(&change);
+            assert_eq!(settings.archive_state, expected, "{what}");
+        }
+        assert!(settings.has_begun_archive(version::ARCHIVE_STATE - 1));
+        assert!(!settings.has_begun_archive(version::ARCHIVE_STATE));
     }
 
     #[test]

@@ -73,6 +73,8 @@ pub const IMPLICIT_LEASES: u32 = 7;
 pub const SPACE_REPORTS: u32 = 7;
 /// The first version in which an idempotency key is remembered after its response has been discarded.
 pub const DISCARDED_KEYS: u32 = 8;
+/// The first version in which a cluster records whether it has begun its archive.
+pub const ARCHIVE_STATE: u32 = 8;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

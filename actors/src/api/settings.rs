@@ -1,10 +1,11 @@
 //! Reads and changes the settings of the cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vaultdb_kv::settings::{Setting, SettingValue, SettingsChange};
+use vaultdb_kv::settings::{ArchiveState, Setting, SettingValue, SettingsChange};
 use vaultdb_kv::{version, Command, Consistency, Revision, WriteError};
 
 use super::tokens;
@@ -42,6 +43,35 @@ pub async fn await_flags(worker: &WorkerHandle) {
     }
 }
 
+/// Returns whether the cluster has had a backup in its archive, as far as this node knows.
+pub fn has_begun_archive(worker: &WorkerHandle) -> bool {
+    worker.state().store().is_some_and(|store| {
+        // The settings are read last, so that they are not older than the version.
+        let cluster_version = store.cluster_version();
+        store.settings().has_begun_archive(cluster_version)
+    })
+}
+
+/// Returns the cluster's archive if its first backup is still to be recorded.
+pub fn unrecorded_archive(worker: &WorkerHandle) -> Option<Arc<str>> {
+    let store = worker.state().store().filter(|store| store.cluster_version() >= version::ARCHIVE_STATE)?;
+    let settings = store.settings();
+    settings.archive().filter(|_| settings.archive_state != ArchiveState::Begun)
+}
+
+/// Records that this archive has a backup of the cluster.
+///
+/// # Errors
+/// [`WriteError`]. The call may be repeated.
+pub async fn record_archive(
+    worker: &WorkerHandle,
+    location: Arc<str>,
+    deadline: Instant,
+) -> Result<(), WriteError> {
+    let change = SettingsChange::NoteArchive { location };
+    worker.submit(Command::ChangeSettings(change.into()), deadline).await.map(drop)
+}
+
 /// # Errors
 /// What is wrong with the text.
 pub fn parse(worker: &WorkerHandle, setting: Setting, text: &str) -> Result<SettingValue, String> {
@@ -58,7 +88,11 @@ pub async fn change(
     values: BTreeMap<Setting, Option<SettingValue>>,
     deadline: Instant,
 ) -> Result<Revision, WriteError> {
-    tokens::require_version(worker.state(), ("settings of the cluster", version::SETTINGS), deadline).await?;
+    let needed = match values.get(&Setting::BackupTo) {
+        Some(Some(SettingValue::Text(_))) => ("new archives", version::ARCHIVE_STATE),
+        _ => ("settings of the cluster", version::SETTINGS),
+    };
+    tokens::require_version(worker.state(), needed, deadline).await?;
     let committed =
         worker.submit(Command::ChangeSettings(SettingsChange::Set(values).into()), deadline).await?;
     let applied = worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await;

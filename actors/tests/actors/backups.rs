@@ -65,8 +65,7 @@ async fn backups_that_wait_for_their_clients_do_not_hold_up_another_one() {
     let mut streams = Vec::new();
     for _ in 0..4 {
         let backup = Backup::begin(&node.worker, Consistency::Stale.into(), within(20_000)).await.unwrap();
-        let stream =
-            backup.stream(&node.worker, Duration::from_secs(20), Padding::None);
+        let stream = backup.stream(&node.worker, Duration::from_secs(20), Padding::None);
         streams.push(stream.unwrap());
     }
     node.fake.commit(Command::Delete { key: key("49") });

@@ -91,21 +91,22 @@ impl Archive {
         Ok(names.filter(|name| is_cluster_id(cluster_of(name))).collect())
     }
 
-    /// Checks that a cluster may write here. A new, empty cluster must not pass for the newest state of the one that was lost.
+    /// Checks that a cluster may write here, and returns whether it or a related one has a full backup here. A new, empty cluster must
+    /// not pass for the newest state of the one that was lost.
     ///
     /// # Errors
     /// [`ArchiveError::OtherCluster`], [`ArchiveError::Store`].
-    pub async fn check_owner(&self, cluster_id: &str) -> Result<(), ArchiveError> {
+    pub async fn check_owner(&self, cluster_id: &str) -> Result<bool, ArchiveError> {
         let mut owner = None;
         for id in self.cluster_folders().await? {
             if self.step("list", self.names(&id, Folder::Full, 0).try_next()).await?.is_some() {
                 if are_related(cluster_of(&id), cluster_of(cluster_id)) {
-                    return Ok(());
+                    return Ok(true);
                 }
                 owner = Some(id);
             }
         }
-        owner.map_or(Ok(()), |owner| {
+        owner.map_or(Ok(false), |owner| {
             Err(ArchiveError::OtherCluster { location: self.location.to_string(), owner })
         })
     }

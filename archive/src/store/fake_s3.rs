@@ -128,15 +128,19 @@ fn is_signed(Request { method, path, query, headers, body }: &Request) -> bool {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),
     };
-    let pairs = query.iter().map(|(name, value)| format!("{name}={}", String::from_iter(value.bytes().map(escape))));
+    let pairs =
+        query.iter().map(|(name, value)| format!("{name}={}", String::from_iter(value.bytes().map(escape))));
     let query = Vec::from_iter(pairs).join("&");
     let lines = String::from_iter(names.split(';').flat_map(|name| [name, ":", &headers[name], "\n"]));
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{}", hex(&Sha256::of(body)));
-    let text = format!("AWS4-HMAC-SHA256\n{}\n{scope}\n{}", headers["x-amz-date"], hex(&Sha256::of(canonical)));
-    let signature = scope.split('/').chain([&*text]).fold(format!("AWS4{SECRET_KEY}").into_bytes(), |key, part| {
-        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
-    });
-    let must_be_signed = |name: &&String| ["host", "content-md5"].contains(&&***name) || name.starts_with("x-amz-");
+    let text =
+        format!("AWS4-HMAC-SHA256\n{}\n{scope}\n{}", headers["x-amz-date"], hex(&Sha256::of(canonical)));
+    let signature =
+        scope.split('/').chain([&*text]).fold(format!("AWS4{SECRET_KEY}").into_bytes(), |key, part| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
+        });
+    let must_be_signed =
+        |name: &&String| ["host", "content-md5"].contains(&&***name) || name.starts_with("x-amz-");
     headers.keys().filter(must_be_signed).all(|name| names.split(';').any(|signed| signed == name))
         && hex(&signature) == field("Signature=")
 }

@@ -40,13 +40,15 @@ pub(super) fn connect(bucket: &str, variables: &Variables, access: Access) -> Re
         .map_err(ArchiveError::Setting)?;
     let authorities = authorities(variables, &builder).map_err(ArchiveError::Setting)?;
     let credentials = Arc::new(OnceLock::new());
-    let connector = Connector { authorities, retry_policy: access.retry_policy, credentials: credentials.clone() };
+    let connector =
+        Connector { authorities, retry_policy: access.retry_policy, credentials: credentials.clone() };
     let builder = builder.with_http_connector(connector).with_retry(retries(access.retry_policy));
     // Fails only if the process has one already.
     #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let built = builder.with_bucket_name(bucket).build();
-    let store = built.map_err(|error| ArchiveError::Setting(format!("cannot set up the S3 client: {}", cause(&error))))?;
+    let store = built
+        .map_err(|error| ArchiveError::Setting(format!("cannot set up the S3 client: {}", cause(&error))))?;
     credentials.get_or_init(|| Arc::downgrade(store.credentials()));
     Ok(store)
 }

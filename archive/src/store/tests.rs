@@ -48,7 +48,11 @@ fn open(
     ];
     let variables = variables.iter().chain(more).map(|&(name, value)| (name.into(), value.into())).collect();
     let location = Location::parse("s3://bucket/vault").unwrap();
-    Archive::open_with(&location, Access { retry_policy, machine_credentials: true, creates: false }, &variables)
+    Archive::open_with(
+        &location,
+        Access { retry_policy, machine_credentials: true, creates: false },
+        &variables,
+    )
 }
 
 fn content(bytes: usize) -> Vec<u8> {

@@ -132,7 +132,8 @@ impl Transport {
 
     /// Lets object_store repeat even a request that may have arrived: objects never change.
     fn classify(&self, error: &HttpError) -> HttpError {
-        match self.retries_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
+        match self.retries_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+        {
             Err(_) => return final_error(cause(error)),
             Ok(..=UNANSWERED_RETRIES_MAX) => {}
             Ok(_) => self.tell(&cause(error)),
@@ -145,7 +146,10 @@ impl Transport {
         let mut told_at = self.told_at.lock();
         if told_at.is_none_or(|at| at.elapsed() >= NOTICE_INTERVAL) {
             *told_at = Some(Instant::now());
-            tell(&format!("waiting for object storage: {cause} (retrying for {}s in all)", time_max.as_secs()));
+            tell(&format!(
+                "waiting for object storage: {cause} (retrying for {}s in all)",
+                time_max.as_secs()
+            ));
         }
     }
 }

@@ -5,10 +5,11 @@ use std::pin::pin;
 use std::time::Instant;
 
 use futures::TryStreamExt;
-use vaultdb_actors::{quotas, Backup, Measure, Padding, UsageRequest};
+use vaultdb_actors::{quotas, settings, Backup, Measure, Padding, UsageRequest};
 use vaultdb_kv::backup::Protection;
 use vaultdb_kv::{unix_ms, Consistency};
 
+use super::presence;
 use super::target::{Setback, Target, READ_TIMEOUT};
 use crate::object::Object;
 use crate::store::estimate_bytes;
@@ -39,6 +40,10 @@ pub(super) async fn upload(target: Target, backup: Backup) -> Result<(), Setback
     let mut pieces = pin!(pieces.map_err(|_| Setback::NotReady)?);
     while let Some(piece) = pieces.try_next().await.map_err(not_read)? {
         writer.write([piece]).await?;
+    }
+    // The archive may have vanished since it was listed, and this object would begin it again.
+    if settings::has_begun_archive(&target.worker) {
+        presence::check(&target).await?;
     }
     let object = writer.finish().await?;
     let url = target.archive.url(&target.cluster_id, &object);

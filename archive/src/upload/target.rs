@@ -42,11 +42,16 @@ pub(super) enum Setback {
     NotReady,
     /// For the operator.
     Problem(String),
+    /// A problem after which nothing that the node knows of the archive holds.
+    Vanished(String),
 }
 
 impl From<ArchiveError> for Setback {
     fn from(error: ArchiveError) -> Self {
-        Self::Problem(error.to_string())
+        match error {
+            ArchiveError::Vanished { .. } => Self::Vanished(error.to_string()),
+            _ => Self::Problem(error.to_string()),
+        }
     }
 }
 

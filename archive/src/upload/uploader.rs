@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use tokio::task::{spawn_blocking, spawn_local, JoinHandle};
 use tokio::time::{sleep, sleep_until};
-use vaultdb_actors::{BackupProgress, BackupReport, WorkerHandle};
+use vaultdb_actors::{settings, BackupProgress, BackupReport, WorkerHandle};
 use vaultdb_kv::{unix_ms, Backoff, DutyCycle, Revision};
 
 use super::changes::{self, NotUploaded};
@@ -18,7 +18,7 @@ use super::credentials::Credentials;
 use super::evidence::Verdict;
 use super::target::{Setback, Target, UploadOptions};
 use super::tip::Tip;
-use super::{full, own_line, retention};
+use super::{full, own_line, presence, retention};
 use crate::error::ArchiveError;
 use crate::line::line_of;
 use crate::object::{Folder, Object};
@@ -37,29 +37,47 @@ const FAILED_JOBS: DutyCycle = DutyCycle { pause_factor: 1, pause_max: Duration:
 
 /// Keeps the archive up to date while this node leads, and `progress` on every node. Never returns, and may be dropped at any time.
 ///
-/// `open` may block, and is repeated until it succeeds.
+/// `open` may block, and is repeated until it succeeds. Its argument says whether the archive may still be begun.
 pub async fn upload(
     worker: WorkerHandle,
-    open: impl Fn() -> Result<Archive, ArchiveError> + Clone + Send + 'static,
+    open: impl Fn(bool) -> Result<Archive, ArchiveError> + Clone + Send + 'static,
     options: UploadOptions,
     progress: Arc<BackupProgress>,
 ) {
     let mut reporter = Reporter { progress, problem: None };
     let pause = RETRY_PAUSE.min(options.changes_interval);
-    let target = loop {
-        match (spawn_blocking(open.clone()).await, worker.status().await.cluster) {
+    loop {
+        let is_new = !settings::has_begun_archive(&worker);
+        let open = open.clone();
+        match (spawn_blocking(move || open(is_new)).await, worker.status().await.cluster) {
             (Ok(Ok(archive)), Some(cluster)) => {
-                break Target { worker, archive, cluster_id: cluster.cluster_id, options }
+                let target = Target {
+                    worker: worker.clone(),
+                    archive,
+                    cluster_id: cluster.cluster_id,
+                    options: options.clone(),
+                };
+                upload_until_vanished(Uploader::new(target, pause), &mut reporter).await;
+                sleep(options.changes_interval).await;
+            }
+            (Ok(Err(ArchiveError::Store { location, cause, .. })), _) if !is_new => {
+                reporter.report(None, Some(format!("{} ({cause})", ArchiveError::Vanished { location })));
             }
             (Ok(Err(error)), _) => reporter.report(None, Some(error.to_string())),
             (Err(error), _) if error.is_panic() => resume_unwind(error.into_panic()),
             _ => {}
         }
         sleep(pause).await;
-    };
-    let (mut uploader, mut age) = (Uploader::new(target, pause), Age::default());
+    }
+}
+
+async fn upload_until_vanished(mut uploader: Uploader, reporter: &mut Reporter) {
+    let mut age = Age::default();
     loop {
         uploader.step().await;
+        if let Some((Setback::Vanished(problem), _)) = uploader.setback {
+            return reporter.report(None, Some(problem));
+        }
         let by_name = |last: Object| Duration::from_millis(unix_ms().saturating_sub(last.time_ms));
         let archived = uploader.tip.map(|tip| (tip.last.revision, by_name(tip.last)));
         let archived = age.update(archived, uploader.target.worker.revision(), Instant::now());
@@ -138,7 +156,7 @@ impl Uploader {
         let of_jobs = [&self.full, &self.retention].map(|job| job.setback.as_ref().filter(|_| self.leads));
         let of_round = self.setback.as_ref().map(|(setback, _)| setback);
         of_round.into_iter().chain(of_jobs.into_iter().flatten()).find_map(|setback| match setback {
-            Setback::Problem(problem) => Some(problem.clone()),
+            Setback::Problem(problem) | Setback::Vanished(problem) => Some(problem.clone()),
             Setback::NotReady => None,
         })
     }
@@ -215,9 +233,11 @@ impl Uploader {
     async fn find_tip(&mut self) -> Result<(), Setback> {
         let now = Instant::now();
         let surveys = now >= self.survey_at;
-        let is_behind = self.tip.is_none_or(|tip| tip.last.revision < self.target.worker.revision());
+        let is_behind = self.tip.is_none_or(|tip| tip.last.revision < self.target.worker.revision())
+            || self.credentials.is_due(&self.target);
+        let must_record = self.leads && settings::unrecorded_archive(&self.target.worker).is_some();
         // The leader lists, too: a copy of this cluster may be writing, or its machine was set back while it ran.
-        if !(surveys || self.must_list || (is_behind && now >= self.list_at)) {
+        if !(surveys || self.must_list || must_record || (is_behind && now >= self.list_at)) {
             return Ok(());
         }
         let followed = match self.tip.filter(|_| !surveys) {
@@ -228,7 +248,7 @@ impl Uploader {
             Some((Some(tip), verdict)) if verdict != Verdict::Foreign => Some(tip),
             Some(_) | None => self.find_line().await?,
         };
-        let Target { archive, cluster_id, options, .. } = &self.target;
+        let options = &self.target.options;
         if let Some(tip) = tip.filter(|tip| self.tip.is_none_or(|known| known.full != tip.full)) {
             self.full_at = now + tip.next_full_in(options, unix_ms());
         }
@@ -239,7 +259,9 @@ impl Uploader {
             self.credentials.forget();
         }
         if tip.is_none() {
-            archive.check_owner(cluster_id).await?;
+            presence::check(&self.target).await?;
+        } else if must_record {
+            presence::record(&self.target).await;
         }
         self.must_list = false;
         Ok(())

@@ -179,7 +179,7 @@ async fn a_failing_backup_degrades_health_but_not_readiness_and_a_panic_restarts
     let mut node = Node::start_as(CLUSTER, Options { backup: progress.clone(), ..Options::default() });
     store.fail(|request, _| (request == Request::Overwrite).then_some(Fault::Fails("access denied")));
     let archive = store.archive();
-    let open = move || Ok(archive.clone());
+    let open = move |_| Ok(archive.clone());
     node.system
         .handle()
         .start_backup(move |worker| upload(worker, open.clone(), options(), progress.clone()).boxed_local());

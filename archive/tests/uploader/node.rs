@@ -52,7 +52,7 @@ impl Uploader {
     pub fn start(worker: &WorkerHandle, archive: Archive, options: UploadOptions) -> Self {
         let progress = Arc::new(BackupProgress::new(UploadOptions::age_max(options.changes_interval)));
         let task =
-            actix_rt::spawn(upload(worker.clone(), move || Ok(archive.clone()), options, progress.clone()));
+            actix_rt::spawn(upload(worker.clone(), move |_| Ok(archive.clone()), options, progress.clone()));
         Self { task, progress, worker: worker.clone() }
     }
 

@@ -45,8 +45,8 @@ pub struct Restored {
     pub revision: Revision,
 }
 
-/// The new node is the only member of the cluster and has the keys of the backup with their revisions. `latest` is the newest state
-/// that is known to have followed the backup.
+/// The new node is the only member of the cluster and has the keys of the backup with their revisions. Only an archive has a `latest`:
+/// the newest state that is known to have followed the backup.
 ///
 /// # Errors
 /// [`OfflineError`]. The directory is then as it was, if the disk allows that.
@@ -80,11 +80,10 @@ fn create(
     steps: impl Iterator<Item = RestoreStep>,
 ) -> Result<Restored, OfflineError> {
     let mut steps = steps.peekable();
-    // An archive may have credentials from after an upgrade, and a full backup from before it.
-    let needed = if matches!(steps.peek(), Some(RestoreStep::Credentials(_))) {
-        version::USERS
-    } else {
-        version::UNSET
+    let needed = match steps.peek() {
+        _ if latest.is_some() => version::ARCHIVE_STATE,
+        Some(RestoreStep::Credentials(_)) => version::USERS,
+        _ => version::UNSET,
     };
     let version = restored_version(header.cluster_version.max(needed), plan.store.versions)?;
     let now_ms = unix_ms();
@@ -98,7 +97,9 @@ fn create(
     let membership = log_entry::encode(&membership).into();
     let target =
         AppliedState { log_id: Some(log_id), membership: Some((log_id, membership)), revision, version };
-    let steps = once(RestoreStep::Backup(Piece::Header(header.clone()))).chain(steps);
+    let steps = once(RestoreStep::Backup(Piece::Header(header.clone())))
+        .chain(latest.map(|_| RestoreStep::FromArchive))
+        .chain(steps);
     let keys = StateMachine::open(&plan.data_dir, plan.store.clone())?.restore(&target, steps, now_ms)?;
     begin_log(&plan.data_dir, plan.log.clone(), log_id, FIRST_NODE_ID)?;
     OtherClusters::replacing(&header.cluster_id).save(&plan.data_dir)?;

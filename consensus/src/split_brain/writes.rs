@@ -51,7 +51,12 @@ fn is_housekeeping(command: &Command) -> bool {
         | Command::NoteTime { .. }
         | Command::SetEtcdAddress { .. } => true,
         Command::ChangeSettings(change) => {
-            matches!(**change, SettingsChange::Announce { .. } | SettingsChange::DescribeMember { .. })
+            matches!(
+                **change,
+                SettingsChange::Announce { .. }
+                    | SettingsChange::DescribeMember { .. }
+                    | SettingsChange::NoteArchive { .. }
+            )
         }
         _ => false,
     }

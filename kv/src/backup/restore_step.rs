@@ -13,6 +13,8 @@ pub enum RestoreStep {
     Backup(Piece),
     /// What the new cluster gets, right after the header. [`Piece::Credentials`] may be sealed or out of date, and has no effect.
     Credentials(Arc<Tokens>),
+    /// Marks the new cluster as restored from an archive. It comes right after the header, too.
+    FromArchive,
     /// Leases that later changes of this segment name.
     Leases(Vec<Lease>),
     /// In their order. They need not end with a revision.

@@ -128,7 +128,8 @@ fn decoding_returns_what_was_encoded() {
 /// Otherwise old backups would be unreadable.
 #[test]
 fn the_format_does_not_change() {
-    let bytes = backup_in(BackupFormat::V1, &BackupHeader { cluster_version: 1, ..header() }, &records()[1..2]);
+    let bytes =
+        backup_in(BackupFormat::V1, &BackupHeader { cluster_version: 1, ..header() }, &records()[1..2]);
     let text =
         "cluster_id: c-1\nnode: node0\nversion: 0.1.0\nrevision: 9\nterm: 2\nlog_index: 12\ncluster_version: 1\ncreated_ms: 5\n";
     assert_eq!(&bytes[..25], b"VaultDB backup\n\x01\x90\x71\x08\x66H\0\0\0\x6e");

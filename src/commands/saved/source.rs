@@ -244,6 +244,7 @@ impl Reading {
                 })
             }
             RestoreStep::Credentials(_)
+            | RestoreStep::FromArchive
             | RestoreStep::Leases(_)
             | RestoreStep::SegmentEnd
             | RestoreStep::Complete => Ok(()),

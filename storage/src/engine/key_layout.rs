@@ -63,6 +63,7 @@ pub(crate) const HISTORY: &[u8] = &[0x00, b'g'];
 pub(crate) const STATE_HASH: &[u8] = &[0x00, b'h'];
 pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
 pub(crate) const DISCARDED_KEYS: &[u8] = &[0x00, b'I'];
+pub(crate) const ARCHIVE_STATE: &[u8] = &[0x00, b'V'];
 pub(crate) const QUOTAS: &[u8] = &[0x00, b'Q'];
 pub(crate) const SESSION_KEY: &[u8] = &[0x00, b'S'];
 pub(crate) const AUTH_ENABLED: &[u8] = &[0x00, b'j'];

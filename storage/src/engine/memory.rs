@@ -78,6 +78,9 @@ impl MemoryEngine {
             if metadata.applied.version >= version::DISCARDED_KEYS {
                 dump.extend(key_layout::encode(&metadata.idempotency.discarded));
             }
+            if metadata.applied.version >= version::ARCHIVE_STATE {
+                dump.extend(key_layout::encode(&settings.archive_state));
+            }
         }
         (metadata.applied.clone(), dump.into())
     }
@@ -91,6 +94,7 @@ impl MemoryEngine {
         let mut settings: Arc<Settings> = take_section("the settings of the snapshot", &mut rest)?;
         Arc::make_mut(&mut settings).quotas = take_section("the quotas of the snapshot", &mut rest)?;
         metadata.idempotency.discarded = take_section("the idempotency keys of the snapshot", &mut rest)?;
+        Arc::make_mut(&mut settings).archive_state = take_section("the archive of the snapshot", &mut rest)?;
         let tokens = Arc::new(tokens.with_users(users));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use vaultdb_kv::follow::FollowCommand;
 use vaultdb_kv::lease_access::{writes_all, LeaseAccess, LeaseRules, LeaseUse};
-use vaultdb_kv::settings::SettingsChange;
+use vaultdb_kv::settings::{ArchiveState, SettingsChange};
 use vaultdb_kv::{
     failpoint, version, Applied, ApplyResult, Author, AuthorName, Command, Condition, ConditionalWrite, Key,
     LeaseState, Need, Principal, Refusal, Revision, Tokens, Value, Write,
@@ -262,6 +262,13 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         if to > from {
             self.changes.version = Some(to);
             self.keys.version = to;
+        }
+        if from < version::ARCHIVE_STATE && to >= version::ARCHIVE_STATE {
+            // What the cluster has assumed so far becomes its record.
+            let settings = self.changes.settings.get_or_insert_with(|| self.before.settings.clone());
+            if settings.has_begun_archive(from) {
+                Arc::make_mut(settings).archive_state = ArchiveState::Begun;
+            }
         }
         if from == version::UNSET && to >= version::HASH_RESTART {
             self.changes.hash = StateHash::default();

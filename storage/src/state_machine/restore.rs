@@ -8,6 +8,7 @@ use std::sync::Arc;
 use vaultdb_kv::backup::{BackupHeader, Piece, RestoreStep};
 use vaultdb_kv::follow::{FollowState, KeyChange};
 use vaultdb_kv::limits::COPY_KEYS_MAX;
+use vaultdb_kv::settings::ArchiveState;
 use vaultdb_kv::{version, Key, Lease, LeaseId, Revision, Settings};
 
 use super::key_writes::KeyWrites;
@@ -54,7 +55,9 @@ pub(super) fn restore(
             Some(RestoreStep::SegmentEnd) if restoration.maybe_unused.len() < MAYBE_UNUSED_MAX => {}
             Some(RestoreStep::SegmentEnd) => restoration.drop_unused_leases()?,
             Some(RestoreStep::Complete) => break,
-            Some(RestoreStep::Backup(_) | RestoreStep::Credentials(_)) | None => return Err(incomplete()),
+            Some(RestoreStep::Backup(_) | RestoreStep::Credentials(_) | RestoreStep::FromArchive) | None => {
+                return Err(incomplete())
+            }
         }
     }
     restoration.drop_unused_leases()?;
@@ -121,6 +124,7 @@ impl<'s> Restoration<'s> {
                 Some(RestoreStep::Credentials(tokens)) => {
                     self.write(Changes { tokens: Some(tokens), ..Changes::default() })?;
                 }
+                Some(RestoreStep::FromArchive) => self.mark_as_restored()?,
                 Some(RestoreStep::Backup(Piece::Leases(granted))) => self.put_leases(granted)?,
                 Some(RestoreStep::Backup(Piece::Block(first))) => {
                     let all = first
@@ -151,6 +155,12 @@ impl<'s> Restoration<'s> {
         let mut settings = Settings::default();
         settings.quotas.by_prefix.clone_from(&header.quotas);
         self.write(Changes { settings: Some(settings.into()), ..Changes::default() })
+    }
+
+    fn mark_as_restored(&self) -> Result<(), StorageError> {
+        let mut settings = self.state.metadata().settings.clone();
+        Arc::make_mut(&mut settings).archive_state = ArchiveState::Restored;
+        self.write(Changes { settings: Some(settings), ..Changes::default() })
     }
 
     fn grant(&mut self, granted: Vec<Lease>) -> Result<(), StorageError> {

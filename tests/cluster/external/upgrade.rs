@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupFormat, BackupHeader};
-use vaultdb_kv::ListItem;
-use vaultdb_kv::Versions;
+use vaultdb_kv::{ListItem, Versions};
 
 use crate::core::backup::restore;
 use crate::faults::corruption::rebuild::wait_repaired;
@@ -232,7 +231,14 @@ fn a_node_converts_the_values_of_an_earlier_release() {
         omitted: None,
         quotas: Default::default(),
     };
-    let item = ListItem { key: b"large", value: Some(value.as_bytes()), revision: 2, created: 2, version: 1, lease: None };
+    let item = ListItem {
+        key: b"large",
+        value: Some(value.as_bytes()),
+        revision: 2,
+        created: 2,
+        version: 1,
+        lease: None,
+    };
     let mut record = Vec::new();
     encode_record(&item, &mut record);
     let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::V1);

@@ -165,13 +165,58 @@ fn a_restored_cluster_writes_only_when_told_and_never_in_plain_text() {
     let restore = restore_args(&cluster, 0, &PathBuf::from(&archive));
     assert!(vaultdb().args(restore).args(["--identity", KEY_FILE]).output().unwrap().status.success());
 
-    start(&mut cluster, 0, &[]);
+    for _ in 0..2 {
+        start(&mut cluster, 0, &[]);
+        wait_degraded(&cluster, 0, "backup", "was restored from an archive");
+    }
     assert_eq!(run(&cluster, &["config", "get", "backup_to"]), "off\n");
+    start(&mut cluster, 0, &["--backup-to", "off"]);
+    eventually("the node is healthy", FORM_LIMIT, || {
+        let health = cluster.status(0).0["health"].clone();
+        (health["state"] == "healthy").then_some(()).ok_or(health.to_string())
+    });
     start(&mut cluster, 0, &["--backup-to", &archive]);
     wait_degraded(&cluster, 0, "backup", "config set backup_recipient");
     run(&cluster, &["config", "set", "backup_recipient", &key]);
     put_archived(&cluster, 0, SECRET);
     assert!(!has_plain_text(&archive));
+}
+
+/// Returns once the node has refused to continue, and checks that it has written nothing.
+fn wait_vanished(cluster: &Cluster, node: usize, archive: &str) {
+    snapshots::put(cluster, node, "key", "not archived");
+    wait_degraded(cluster, node, "backup", "has vanished");
+    assert!(cluster.status(node).0["backup"]["revision"].is_null());
+    let lines = fs::read_dir(archive).into_iter().flatten().flatten();
+    assert_eq!(lines.filter(|line| line.path().join("full").exists()).count(), 0);
+}
+
+#[test]
+fn an_archive_that_has_vanished_is_begun_again_only_when_an_operator_says_so() {
+    let (mut cluster, archive) = prepare(2);
+    let flags = ["--backup-to", &archive];
+    let away = format!("{archive}-away");
+    (0..2).for_each(|node| start(&mut cluster, node, &flags));
+    cluster.wait_formed();
+    put_archived(&cluster, 0, "first");
+    fs::rename(&archive, &away).unwrap();
+    wait_vanished(&cluster, 0, &archive);
+
+    (0..2).for_each(|node| start(&mut cluster, node, &flags));
+    run(&cluster, &["leader", "move", "node1"]);
+    wait_vanished(&cluster, 1, &archive);
+    // A mount point hides whatever is beneath it.
+    let _ = fs::remove_dir_all(&archive);
+    fs::rename(&away, &archive).unwrap();
+    put_archived(&cluster, 1, "the share is back");
+
+    fs::rename(&archive, &away).unwrap();
+    fs::create_dir_all(&archive).unwrap();
+    wait_vanished(&cluster, 1, &archive);
+    run(&cluster, &["config", "set", "backup_to", &archive]);
+    put_archived(&cluster, 1, "a new archive");
+    fs::rename(&archive, format!("{away}-too")).unwrap();
+    wait_vanished(&cluster, 1, &archive);
 }
 
 #[test]

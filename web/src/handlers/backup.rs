@@ -32,11 +32,8 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
         let backup = if wants_credentials { backup } else { backup.without_credentials() };
         // With the hash of an admin's password, an operator could guess it.
         let protection = if call.caller.may(&Need::Admin) { Protection::Open } else { Protection::Sealed };
-        let blocks = backup.with_credentials(protection).stream(
-            &worker.node,
-            deadline - call.started,
-            Padding::None,
-        );
+        let blocks =
+            backup.with_credentials(protection).stream(&worker.node, deadline - call.started, Padding::None);
         Content::stream_blocks(
             blocks.map_err(|overload| Problem::from(overload).of_read(freshness.consistency))?,
             PIECE_BYTES,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use vaultdb_kv::settings::ArchiveState;
 use vaultdb_kv::HistogramSnapshot;
 
 use super::check::{Check, Observation};
@@ -80,7 +81,15 @@ fn count_slower(times: &HistogramSnapshot, limit: Duration) -> u64 {
 /// It never fails the node: all nodes would fail at once, and clients do not need the archive.
 pub(super) fn check_backup(observed: &Observation<'_>) -> Option<HealthState> {
     let revision = observed.replica.map_or(0, |(replica, _)| replica.store().revision());
-    let Some(status) = observed.backup.status(revision) else { return Some(HealthState::healthy()) };
+    let Some(status) = observed.backup.status(revision) else {
+        return Some(match observed.replica.map(|(replica, _)| replica.store().settings().archive_state) {
+            Some(ArchiveState::Restored) => HealthState::degraded(
+                "this cluster was restored from an archive, and has no continuous backup: set backup_to to the archive or to off, \
+                 with `vaultdb config set` or on the nodes",
+            ),
+            _ => HealthState::healthy(),
+        });
+    };
     let leadership = observed.replica.map(|(_, cluster)| &cluster.leadership);
     let leader = leadership.filter(|known| !known.is_local).and_then(|known| known.leader.as_ref());
     Some(backup_health(status, leader.map(|leader| &*leader.name)))

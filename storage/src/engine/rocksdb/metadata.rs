@@ -46,6 +46,9 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
         if settings.quotas != before.settings.quotas {
             batch.put(key_layout::QUOTAS, key_layout::encode(&settings.quotas));
         }
+        if settings.archive_state != before.settings.archive_state {
+            batch.put(key_layout::ARCHIVE_STATE, key_layout::encode(&settings.archive_state));
+        }
     }
     for (name, registration) in &changes.registered {
         let key = [key_layout::REGISTRATION, name.as_bytes()].concat();
@@ -147,6 +150,8 @@ pub(crate) fn load(db: &DB) -> Result<Metadata, StorageError> {
     };
     Arc::make_mut(&mut metadata.settings).quotas =
         get(db, key_layout::QUOTAS, "the quotas")?.unwrap_or_default();
+    Arc::make_mut(&mut metadata.settings).archive_state =
+        get(db, key_layout::ARCHIVE_STATE, "the state of the archive")?.unwrap_or_default();
     metadata.idempotency.clock =
         get(db, key_layout::CLOCK, "the clock of idempotency records")?.unwrap_or_default();
     for_each_under(db, key_layout::IDEMPOTENCY_RECORD, |index, stored| {
