@@ -124,8 +124,9 @@ def test_users_move_in_and_back(etcd: clusters.Cluster, tmp_path: pathlib.Path) 
         etcdctl(etcd, line)
     expected, file = answers(etcd), tmp_path / "etcd.db"
     etcdctl(etcd, f"--user root:secret snapshot save {file}")
-    piped = servers.output("sh", "-c", 'cat "$1" | "$0" restore - -id n "$2"', servers.VAULTDB, file, tmp_path / "plain")
-    assert "3 users, 2 roles" in piped and "lets anyone in" in piped
+    assert "would let anyone in" in restore(file, tmp_path / "plain").stderr
+    piped = servers.output("sh", "-c", 'cat "$1" | "$0" restore - -id n --insecure "$2"', servers.VAULTDB, file, tmp_path / "plain")
+    assert "3 users, 2 roles" in piped
     with servers.vaultdb(servers.Secure) as node:
         assert "warning" not in restore_vaultdb(node, file, "--cluster-secret-file", f"{node.directory}/cluster-secret")
         assert answers(node) == expected

@@ -8,7 +8,7 @@ import shutil
 import programs
 
 import servers
-from launcher import CLIENT, EXISTING, HTTP, METRICS, PEER, host
+from launcher import CLIENT, EXISTING, HTTP, METRICS, PEER, Launcher, host
 
 
 def vaultdb(site, line, certificate="root", port=HTTP):
@@ -96,6 +96,18 @@ def test_an_archive_brings_back_the_keys_the_users_and_auth_enable(site):
     assert "user name is empty" in site.error(1, "get app/a")
     assert site.ctl(2, "--user ada:horse get app/a") == "app/a\n1\n"
     assert site.json(0, "--user ada:horse put app/a 2")["header"]["revision"] > revision + 10**6
+
+
+def test_a_backup_without_its_users_is_restored_only_if_insecure(site: Launcher) -> None:
+    site.use_tls()
+    site.has_http = True
+    site.start_all([0])
+    site.enable_auth()
+    must(site, "backup save keys.backup --without-credentials")
+    site.variables["VAULTDB_RESTORE_FROM"] = "keys.backup"
+    assert "VAULTDB_INSECURE" in site.refusal(1)
+    site.variables["VAULTDB_INSECURE"] = "true"
+    site.start_all([1])
 
 
 def test_quotas_hold_on_every_member_and_return_with_the_archive(site):

@@ -38,7 +38,7 @@ impl ArchivedCluster {
     }
 
     /// Whether it came after the other one, by what no clock can change.
-    fn is_younger_than(&self, other: &Self) -> bool {
+    pub(super) fn is_younger_than(&self, other: &Self) -> bool {
         match self.has_cluster_of(other) {
             true => line_of(&self.id) > line_of(&other.id),
             false => self.first().map(|first| first.revision) > other.first().map(|first| first.revision),

@@ -34,10 +34,15 @@ pub enum RestoreError {
     #[error("{cause}. {}", suggest(rest))]
     Lost { cause: ArchiveError, rest: Unrestorable },
     #[error(
-        "cannot restore the tokens, users and roles of that moment: {0}. Choose another moment, or run `vaultdb restore` with \
-         --newest-credentials or --without-credentials"
+        "cannot restore the tokens, users and roles: {0}. Run `vaultdb restore` with --without-credentials, or with \
+         --old-credentials and another moment"
     )]
     Credentials(String),
+    #[error(
+        "the later timeline {later} has other tokens, users or roles, so this one may have some that were revoked there: restore \
+         that timeline with --cluster, or run `vaultdb restore` with --newest-credentials to take those of this one"
+    )]
+    LaterCredentials { later: String },
 }
 
 impl RestoreError {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc::Sender;
-use vaultdb_kv::backup::{are_related, Piece, RestoreStep, SavedCredentials};
+use vaultdb_kv::backup::{are_related, BackupHeader, Piece, RestoreStep, SavedCredentials};
 use vaultdb_kv::{version, Lease, Revision, Ttl};
 
 use super::choice::{choose, list_clusters, select, ArchivedCluster};
@@ -14,6 +14,7 @@ use super::error::{RestoreError, Target};
 use super::joints::Joints;
 use super::objects::{Objects, Prefetch};
 use crate::catalog::{Located, Plan, Point, Unrestorable};
+use crate::credential_states::list_states;
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
 use crate::line::cluster_of;
@@ -27,6 +28,8 @@ const AVOIDED_MAX: usize = 16;
 pub struct Source {
     objects: Arc<Objects>,
     cluster: ArchivedCluster,
+    /// The folders of the related lines that came after it.
+    later: Vec<String>,
     asked: Target,
     /// A revision as soon as that is known, so that no other one takes its place when objects are avoided.
     target: Target,
@@ -46,9 +49,7 @@ impl Source {
         target: Target,
     ) -> Result<Self, RestoreError> {
         let clusters = list_clusters(&archive, None).await?;
-        let ends: Vec<_> =
-            clusters.iter().filter_map(|found| Some((found.id.clone(), found.end()?))).collect();
-        let (lines, asked) = (select(clusters, cluster_id)?, target);
+        let (lines, asked) = (select(clusters.clone(), cluster_id)?, target);
         let (cluster, target) = match choose(&lines, asked) {
             Err(RestoreError::Outside {
                 cluster_id: ref id, reason: Unrestorable::TooNew(newest), ..
@@ -58,13 +59,14 @@ impl Source {
             }
             chosen => (chosen?.clone(), asked),
         };
-        let related = ends
-            .into_iter()
-            .filter(|(id, _)| are_related(cluster_of(id), cluster_of(&cluster.id)))
-            .map(|(_, end)| end);
-        let end = related.max_by_key(|end| end.revision).expect("a cluster is related to itself");
+        let related =
+            clusters.iter().filter(|line| are_related(cluster_of(&line.id), cluster_of(&cluster.id)));
+        let ends = related.clone().filter_map(ArchivedCluster::end);
+        let end = ends.max_by_key(|end| end.revision).expect("a cluster is related to itself");
+        let later =
+            related.filter(|line| line.is_younger_than(&cluster)).map(|line| line.id.clone()).collect();
         let objects = Arc::new(Objects { archive, cluster_id: cluster.id.clone(), identities });
-        Ok(Self { objects, cluster, asked, target, end, avoided: 0 })
+        Ok(Self { objects, cluster, later, asked, target, end, avoided: 0 })
     }
 
     /// The highest revision that the cluster, its ancestors or its descendants are known to have used.
@@ -121,6 +123,35 @@ impl Source {
     ) -> Result<Option<SavedCredentials>, RestoreError> {
         let asked = if newest { Target::Newest } else { self.asked };
         credentials::find(&self.objects, &self.cluster.catalog, asked, plan.revision).await
+    }
+
+    /// Checks that no later line has other tokens, users or roles. It may be the real cluster, which has revoked some, or a drill.
+    ///
+    /// # Errors
+    /// [`RestoreError::LaterCredentials`], and those of the store.
+    pub async fn check_later_credentials(&self) -> Result<(), RestoreError> {
+        let newest = async |id: &str| {
+            list_states(&self.objects.archive, id).await.map(|states| states.last().map(|state| state.digest))
+        };
+        let Some(own) = newest(&self.cluster.id).await? else { return Ok(()) };
+        for id in &self.later {
+            if newest(id).await?.is_some_and(|digest| digest != own) {
+                return Err(RestoreError::LaterCredentials { later: id.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the header of the plan's full backup.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn header(&self, plan: &Plan) -> Result<BackupHeader, RestoreError> {
+        let failed = RestoreError::of(plan.full);
+        match self.objects.full(plan.full).await.map_err(failed)?.next(&drop).await.map_err(failed)? {
+            Some(Piece::Header(header)) => Ok(header),
+            _ => unreachable!("a backup begins with its header"),
+        }
     }
 
     /// Makes the next plan do without an object that is [`RestoreError::Unreadable`].

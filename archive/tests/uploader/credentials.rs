@@ -137,7 +137,7 @@ async fn a_lost_or_damaged_state_is_refused_and_not_replaced_by_an_older_one() {
         store.objects.delete(path).await.unwrap();
     }
     let refused = refusal().await;
-    assert!(refused.contains("lacks a change") && refused.contains("--newest-credentials"), "{refused}");
+    assert!(refused.contains("lacks a change") && refused.contains("--without-credentials"), "{refused}");
     assert_eq!(restored(&store, Target::Revision(last), false).await.as_deref(), Ok("b"));
 }
 

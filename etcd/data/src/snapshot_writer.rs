@@ -23,6 +23,8 @@ const ELEMENT_EXTRA_BYTES: u64 = 17;
 pub struct SnapshotWriter {
     header: Option<BackupHeader>,
     auth: Auth,
+    /// Whether the cluster of the backup demanded credentials.
+    was_secure: bool,
     tokens: usize,
     /// The leases, sorted by their ids as unsigned numbers, which is etcd's order.
     leases: BTreeMap<u64, Ttl>,
@@ -52,6 +54,7 @@ impl SnapshotWriter {
         Ok(Self {
             header: None,
             auth,
+            was_secure: false,
             tokens: 0,
             leases: BTreeMap::new(),
             changes,
@@ -66,11 +69,15 @@ impl SnapshotWriter {
     /// Fails if the temporary file fails, or if the credentials are sealed or unreadable.
     pub fn add(&mut self, piece: Piece) -> Result<()> {
         match piece {
-            Piece::Header(header) => self.header = Some(header),
+            Piece::Header(header) => {
+                self.was_secure = header.omits_credentials();
+                self.header = Some(header);
+            }
             Piece::Credentials(saved) => {
                 let sealed = "etcd's format cannot seal the hashes of passwords: use an admin's token, or --without-credentials";
                 let all = saved.open(None).map_err(unreadable)?.ok_or_else(|| refused(sealed))?;
-                self.auth = Auth::new(all.users().clone(), saved.were_required());
+                self.was_secure = saved.were_required();
+                self.auth = Auth::new(all.users().clone(), self.was_secure);
                 self.tokens = all.counts()[0];
             }
             Piece::Leases(leases) => {
@@ -84,6 +91,11 @@ impl SnapshotWriter {
             Piece::End(_) => {}
         }
         Ok(())
+    }
+
+    /// Returns whether the pieces so far are of a secure cluster, while the snapshot would let anyone in.
+    pub fn loses_auth(&self) -> bool {
+        self.was_secure && !self.auth.is_enabled
     }
 
     /// Takes the next page of a listing of a node, which may have left out large values.
@@ -131,7 +143,7 @@ impl SnapshotWriter {
     /// # Errors
     /// Fails if the temporary file, `out` or `read_blobs` fails.
     pub fn finish_with(self, out: impl Write + Send, read_blobs: ReadBlobs<'_>) -> Result<Written> {
-        let Self { header, auth, tokens, leases, mut changes, keys, newest_change } = self;
+        let Self { header, auth, tokens, leases, mut changes, keys, newest_change, .. } = self;
         let header = header.expect("a backup begins with its header");
         if newest_change < header.revision {
             // etcdutl takes the last change for the revision, in `snapshot status` and for `--bump-revision`.

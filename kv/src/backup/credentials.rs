@@ -104,14 +104,9 @@ impl SavedCredentials {
         self.mark == Some(secret.mark())
     }
 
-    /// Whether the cluster had a secret. Otherwise it ran in etcd's place.
-    pub fn had_secret(&self) -> bool {
-        self.mark.is_some()
-    }
-
     /// Whether the cluster refused clients without credentials.
     pub fn were_required(&self) -> bool {
-        self.had_secret()
+        self.mark.is_some()
             || matches!(&self.content, Content::Open(tokens) if tokens.users().is_auth_enabled())
     }
 

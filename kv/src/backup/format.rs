@@ -25,6 +25,16 @@ pub enum BackupFormat {
 impl BackupFormat {
     pub const NEWEST: Self = Self::V3;
 
+    /// Returns the newest format whose number is at most this one.
+    pub(super) fn up_to(number: u8) -> Self {
+        match number {
+            0 => Self::V0,
+            1 => Self::V1,
+            2 => Self::V2,
+            _ => Self::NEWEST,
+        }
+    }
+
     pub(super) fn magic(self) -> Vec<u8> {
         match self {
             Self::V0 => [NAME, &[1]].concat(),

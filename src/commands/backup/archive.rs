@@ -53,9 +53,6 @@ async fn upload(
     recipients: Recipients,
     nodes: &Nodes,
 ) -> Result<(), Failure> {
-    if let Some(notice) = location.creation_notice() {
-        remark(&notice);
-    }
     // Only an upload to S3 needs the size in advance, to choose the size of its parts.
     let data_bytes = match location {
         Location::S3 { .. } => nodes.data_bytes().await,

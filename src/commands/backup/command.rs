@@ -85,6 +85,9 @@ struct SaveArgs {
     /// Format of the file
     #[arg(long, value_name = "FORMAT", default_value = "vaultdb")]
     format: FileFormat,
+    /// With --format etcd, allow a snapshot of a secure cluster that lets anyone in
+    #[arg(long)]
+    insecure: bool,
     #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
@@ -118,7 +121,7 @@ struct KeyArgs {
 #[derive(Debug)]
 pub enum Backup {
     SaveFile { file: PathBuf, nodes: Nodes },
-    SaveEtcdFile { file: PathBuf, nodes: Nodes },
+    SaveEtcdFile { file: PathBuf, nodes: Nodes, insecure: bool },
     SaveToArchive { location: Location, access: Access, recipients: Recipients, nodes: Nodes },
     VerifyFile(PathBuf),
     VerifyArchive(Selection, Identities),
@@ -177,12 +180,17 @@ impl SaveArgs {
         let nodes = Nodes { targets, credentials, idle_timeout: timeout, format };
         let location = match (place, self.format) {
             (Place::File(file), FileFormat::Vaultdb) => return Ok(Backup::SaveFile { file, nodes }),
-            (Place::File(file), FileFormat::Etcd) => return Ok(Backup::SaveEtcdFile { file, nodes }),
+            (Place::File(file), FileFormat::Etcd) => {
+                return Ok(Backup::SaveEtcdFile { file, nodes, insecure: self.insecure })
+            }
             (Place::Archive(location), FileFormat::Vaultdb) => location,
             (Place::Archive(_), FileFormat::Etcd) => {
                 return Err("flag --format: etcd's format needs a file, not an archive or a directory".into())
             }
         };
+        if location.creation_notice().is_some() {
+            return Err(format!("there is no folder \"{location}\" here: for a bucket write s3://{location}, for a new local archive ./{location}"));
+        }
         let recipients = match backup_recipient.is_empty() {
             true => Recipients::default(),
             false => Recipients::parse(&backup_recipient.join(",")).map_err(|error| error.to_string())?,
@@ -200,7 +208,7 @@ impl Backup {
     pub fn run(self) -> Result<(), Failure> {
         match self {
             Backup::SaveFile { file, nodes } => file::save(&file, &nodes),
-            Backup::SaveEtcdFile { file, nodes } => etcd_file::save(&file, &nodes),
+            Backup::SaveEtcdFile { file, nodes, insecure } => etcd_file::save(&file, &nodes, insecure),
             Backup::SaveToArchive { location, access, recipients, nodes } => {
                 block_on(archive::save(location, access, recipients, &nodes))
             }
@@ -247,6 +255,7 @@ mod tests {
             (&["save", "f", "--backup-recipient", "age1"], "is a file"),
             (&["save", "s3://b/p", "--backup-recipient", "age1"], "age-keygen"),
             (&["save", "my-bucket/x/"], "s3://my-bucket/x"),
+            (&["save", "my-bucket/"], "./my-bucket/"),
             (&["list", "my-bucket/x"], "s3://my-bucket/x"),
             (&["save", "https://b/p"], "AWS_ENDPOINT_URL"),
             (&["verify", "f", "--cluster", "c"], "--cluster needs an archive"),

@@ -15,29 +15,29 @@ use crate::commands::progress;
 use crate::failure::Failure;
 use crate::input_file::is_standard_stream;
 
-const AUTH_OFF: &str =
-    "this cluster is secure, but the restored etcd lets anyone in: it enables authentication only if \
-                        the file has the user root with the role root";
+const AUTH_OFF: &str = "this cluster is secure, but etcd would let anyone in, because the snapshot lacks the user root with the role \
+                        root: create that user and save it with the credentials, or allow an open etcd with --insecure";
 
-pub fn save(file: &Path, nodes: &Nodes) -> Result<(), Failure> {
+pub fn save(file: &Path, nodes: &Nodes, insecure: bool) -> Result<(), Failure> {
     if is_standard_stream(file) {
         let name = Path::new("the snapshot");
-        let written = convert(name, nodes, &std::env::temp_dir(), io::stdout())?;
-        remark(report(name, nodes, &written).trim_end());
+        let written = convert(name, nodes, insecure, &std::env::temp_dir(), io::stdout())?;
+        remark(report(name, &written).trim_end());
         return Ok(());
     }
     let written = save_as(file, |partial, out| {
-        let written = convert(file, nodes, parent(file), out)?;
+        let written = convert(file, nodes, insecure, parent(file), out)?;
         let _progress = progress::of_time("verifying");
         Database::open(File::open(partial).map_err(failed_at(partial))?).map_err(failed_at(partial))?;
         Ok(written)
     })?;
-    print(report(file, nodes, &written))
+    print(report(file, &written))
 }
 
 fn convert(
     name: &Path,
     nodes: &Nodes,
+    insecure: bool,
     scratch_dir: &Path,
     out: impl Write + Send,
 ) -> Result<Written, Failure> {
@@ -47,6 +47,9 @@ fn convert(
         let mut backup = BackupFile::new(Path::new("the backup"), downloaded);
         while let Some(piece) = backup.next_piece()? {
             writer.add(piece).map_err(failed)?;
+            if writer.loses_auth() && !insecure {
+                return Err(Failure::other(AUTH_OFF));
+            }
         }
         Ok(())
     };
@@ -56,7 +59,7 @@ fn convert(
     writer.finish(progress.wrap_write(out)).map_err(failed)
 }
 
-fn report(name: &Path, nodes: &Nodes, Written { header, keys, auth, omitted_tokens }: &Written) -> String {
+fn report(name: &Path, Written { header, keys, auth, omitted_tokens }: &Written) -> String {
     let mut lines = vec![
         format!("{} is saved in etcd's format", name.display()),
         format!("revision: {}", header.revision),
@@ -68,9 +71,6 @@ fn report(name: &Path, nodes: &Nodes, Written { header, keys, auth, omitted_toke
     lines.extend(header.omitted.iter().map(|omitted| format!("omitted: {omitted}")));
     if *omitted_tokens > 0 {
         lines.push(format!("omitted tokens: {omitted_tokens}"));
-    }
-    if nodes.credentials.tls.is_some() && !auth.is_enabled {
-        lines.push(format!("warning: {AUTH_OFF}"));
     }
     lines.join("\n") + "\n"
 }

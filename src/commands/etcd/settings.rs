@@ -54,8 +54,11 @@ pub fn etcd_dir(flags: &Flags) -> PathBuf {
 
 /// The node has no name, addresses or peers yet.
 pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -> Result<Config, Failure> {
+    let restores = env.iter().any(|(name, _)| name == "VAULTDB_RESTORE_FROM");
     let is_decided = |(name, _): &(OsString, OsString)| {
         let name = name.to_str().and_then(|name| name.strip_prefix("VAULTDB_"));
+        // In this mode, `insecure` only allows the restore of a secure cluster without authentication.
+        let name = name.filter(|name| !(restores && *name == "INSECURE"));
         name.is_some_and(|name| DECIDED_BY_FLAGS.iter().any(|start| name.starts_with(start)))
     };
     let (ignored, env): (Vec<_>, Vec<_>) = env.iter().cloned().partition(is_decided);

@@ -21,10 +21,10 @@ use crate::failure::Failure;
 /// Follows errors that may name a flag of `vaultdb restore`.
 const FLAGS_OF_A_NODE: &str =
     "\nA node has other names for these flags: give --restore-identity for --identity, --restore-to for --to, \
-     and --restore-cluster for --cluster";
+     and --restore-cluster for --cluster. For a flag that a node lacks, run `vaultdb restore`";
 const VARIABLES: &str =
     "\nIn etcd mode, these flags are variables: set VAULTDB_RESTORE_IDENTITY for --identity, VAULTDB_RESTORE_TO for --to, \
-     and VAULTDB_RESTORE_CLUSTER for --cluster";
+     and VAULTDB_RESTORE_CLUSTER for --cluster. Other flags need `vaultdb restore`: see docs/operate/restore.md";
 
 #[derive(Debug)]
 struct RestoreAtStart {
@@ -70,6 +70,7 @@ impl RestoreAtStart {
             to: to.map_err(|reason| Failure::usage(format!("flag --to: {reason}")))?,
             identity: config.restore_identity.clone(),
             cluster_id: config.restore_cluster.clone(),
+            allow_incomplete: false,
             credentials: CredentialArgs::default(),
         };
         let started_ms = self.started.timestamp().as_millisecond().cast_unsigned();

@@ -12,11 +12,11 @@ use std::thread;
 use clap::Parser;
 use tokio::sync::mpsc::{channel, Sender};
 use vaultdb_archive::read::{RestoreError, Source, Target};
-use vaultdb_archive::{Archive, Identities, Location};
+use vaultdb_archive::{Archive, Identities, Location, Plan};
 use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
 use vaultdb_etcd_data::{Database, EtcdDataError};
-use vaultdb_kv::backup::{BackupHeader, BackupSummary, Piece, RestoreStep};
+use vaultdb_kv::backup::{BackupHeader, BackupSummary, Piece, RestoreStep, SavedCredentials};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
 
 use super::credentials::{ChosenCredentials, CredentialArgs, CredentialChoice};
@@ -44,7 +44,8 @@ Pass the name and addresses that the first node will use. Then start that node, 
 with -join. A node with --restore-from does both steps: see docs/operate/restore.md.
 
 The data directory must be empty. Keys keep their revisions. New revisions start at the Unix time in
-microseconds, so this machine's clock must be right.
+microseconds, so this machine's clock must be right. The backup of a secure cluster needs
+--cluster-secret-file, or --insecure. An archive gives its newest tokens, users and roles.
 
 Exit codes: 0 restored, 2 usage or configuration, 70 the restored data is unreadable, 1 anything else.";
 
@@ -72,6 +73,9 @@ pub struct StateArgs {
     /// The cluster to restore, if several in the archive have that moment
     #[arg(long = "cluster", value_name = "ID")]
     pub cluster_id: Option<String>,
+    /// Restore a backup that names something as omitted, such as leases or the versions of keys
+    #[arg(long)]
+    pub allow_incomplete: bool,
     #[command(flatten)]
     pub credentials: CredentialArgs,
 }
@@ -123,17 +127,18 @@ impl RestoreReport {
 impl StateArgs {
     /// An age counts back from `now_ms`.
     pub fn check(self, now_ms: u64) -> Result<WantedState, Failure> {
-        let Self { place, to, identity, cluster_id, credentials } = self;
+        let Self { place, to, identity, cluster_id, allow_incomplete, credentials } = self;
         let flags = [
             ("--to", to.is_some()),
             ("--identity", identity.is_some()),
             ("--cluster", cluster_id.is_some()),
             ("--newest-credentials", credentials.newest_credentials),
+            ("--old-credentials", credentials.old_credentials),
         ];
         let place = Place::parse_source(&place, &flags).map_err(Failure::usage)?;
         let target = target_of(to, now_ms);
         let identities = read_identities(identity.as_deref()).map_err(Failure::usage)?;
-        Ok(WantedState { place, target, identities, cluster_id, credentials })
+        Ok(WantedState { place, target, identities, cluster_id, allow_incomplete, credentials })
     }
 }
 
@@ -143,6 +148,7 @@ pub struct WantedState {
     target: Target,
     identities: Identities,
     cluster_id: Option<String>,
+    allow_incomplete: bool,
     credentials: CredentialArgs,
 }
 
@@ -154,21 +160,30 @@ impl WantedState {
         bump_revision: Option<u64>,
         secrets: Option<&ClusterSecrets>,
     ) -> Result<RestoreReport, Failure> {
-        let Self { place, target, identities, cluster_id, credentials: args } = self;
+        let Self { place, target, identities, cluster_id, allow_incomplete, credentials: args } = self;
         let are_newest =
-            matches!(place, Place::Archive(_)) && (target == Target::Newest || args.newest_credentials);
-        let choice = CredentialChoice { args, secrets, mode: config.mode, are_newest };
+            matches!(place, Place::Archive(_)) && (target == Target::Newest || !args.old_credentials);
+        let choice = CredentialChoice {
+            args,
+            secrets,
+            mode: config.mode,
+            insecure: config.insecure,
+            are_newest,
+            were_required: false,
+        };
         let plan = plan(config, bump_revision)?;
         match place {
-            Place::File(file) => from_file(&plan, &file, choice),
+            Place::File(file) => from_file(&plan, &file, choice, allow_incomplete),
             Place::Archive(location) => block_on(async {
                 let access = archive_access(false, config.backup_machine_credentials);
                 let archive = Archive::open(&location, access)?;
                 let listing = progress::of_time("listing");
                 let mut source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
                 drop(listing);
-                let read = async |source: &mut Source| from_archive(&plan, &location, source, choice).await;
-                Ok(avoid_damage(&mut source, read).await??)
+                let read = async |source: &mut Source| {
+                    from_archive(&plan, &location, source, choice, allow_incomplete).await
+                };
+                avoid_damage(&mut source, read).await?
             }),
         }
     }
@@ -181,7 +196,9 @@ pub fn convert_etcd(config: &Config, name: &Path, database: &Database) -> Result
         args: CredentialArgs::default(),
         secrets: None,
         mode: config.mode,
+        insecure: false,
         are_newest: true,
+        were_required: false,
     };
     from_etcd(&plan(config, Some(0))?, name, database, choice)
 }
@@ -212,10 +229,20 @@ fn start_writer(
     (sender, || writer.join().expect("restoring does not panic"))
 }
 
+fn check_complete(header: &BackupHeader, allow_incomplete: bool) -> Result<(), Failure> {
+    match header.omitted_data().filter(|_| !allow_incomplete) {
+        Some(omitted) => Err(Failure::usage(format!(
+            "the backup is incomplete, because it omits {omitted}. Use another backup, or restore it with --allow-incomplete"
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn from_file(
     plan: &Arc<RestorePlan>,
     file: &Path,
     choice: CredentialChoice<'_>,
+    allow_incomplete: bool,
 ) -> Result<RestoreReport, Failure> {
     let (name, input) = Input::open(file, &plan.data_dir)?;
     let input = match input {
@@ -225,7 +252,10 @@ fn from_file(
     let mut pieces = read_backup(name, input, "restoring");
     let beginning: Vec<Piece> = pieces.by_ref().take(2).collect::<Result<_, _>>()?;
     let saved = if let [_, Piece::Credentials(saved)] = &beginning[..] { Some(saved) } else { None };
-    let chosen = choice.open(saved).map_err(failed_at(name))?;
+    let Some(Piece::Header(header)) = beginning.first() else {
+        unreachable!("a backup begins with its header")
+    };
+    let chosen = check_complete(header, allow_incomplete).and_then(|()| choice.open(header, saved))?;
     let (steps, written) = start_writer(plan, None, chosen.tokens.clone());
     let sent = send_file(beginning.into_iter().map(Ok).chain(pieces), steps);
     let written = written();
@@ -243,7 +273,9 @@ fn from_etcd(
 ) -> Result<RestoreReport, Failure> {
     let _progress = progress::of_time("restoring");
     let failed = failed_at(name);
-    let chosen = choice.open_etcd(database).map_err(failed)?;
+    let tokens =
+        (!choice.args.without_credentials).then(|| database.credentials()).transpose().map_err(failed)?;
+    let chosen = choice.open_etcd(database, tokens)?;
     let pieces = etcd_pieces(database, plan).map_err(failed)?;
     let (steps, written) = start_writer(plan, None, chosen.tokens.clone());
     let sent = send_file(pieces.map(|piece| piece.map_err(failed)), steps);
@@ -276,16 +308,18 @@ async fn from_archive(
     plan: &Arc<RestorePlan>,
     location: &Location,
     source: &mut Source,
-    choice: CredentialChoice<'_>,
-) -> Result<Result<RestoreReport, OfflineError>, RestoreError> {
+    mut choice: CredentialChoice<'_>,
+    allow_incomplete: bool,
+) -> Result<Result<RestoreReport, Failure>, RestoreError> {
     let objects = source.plan().await?;
     let end = source.end();
-    let saved = match source.credentials(&objects, choice.args.newest_credentials).await {
-        // The saved credentials would only have told whether the secret is the same.
-        Err(_) if choice.args.without_credentials => None,
-        saved => saved?,
-    };
-    let chosen = choice.open(saved.as_ref()).map_err(RestoreError::Credentials)?;
+    let header = source.header(&objects).await?;
+    let saved = archived_credentials(source, &objects, &mut choice).await?;
+    let chosen =
+        match check_complete(&header, allow_incomplete).and_then(|()| choice.open(&header, saved.as_ref())) {
+            Ok(chosen) => chosen,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
     let progress = progress::of_total_bytes("restoring", objects.bytes());
     let (steps, written) = start_writer(
         plan,
@@ -295,7 +329,7 @@ async fn from_archive(
     let sent = source.send(&objects, steps, |bytes| progress.inc(bytes)).await;
     let written = written();
     let moment = sent?;
-    Ok(written.map(|restored| {
+    Ok(written.map_err(Failure::from).map(|restored| {
         let (moment, Restored { keys, header, .. }) =
             (moment.expect("the writer has got the end"), &restored);
         let revision = moment.revision;
@@ -309,6 +343,28 @@ async fn from_archive(
         ];
         RestoreReport::new(restored, location, content, chosen)
     }))
+}
+
+/// Also tells `choice` whether the cluster demanded credentials at the restored moment. In etcd mode, the newest ones may say otherwise.
+async fn archived_credentials(
+    source: &Source,
+    objects: &Plan,
+    choice: &mut CredentialChoice<'_>,
+) -> Result<Option<SavedCredentials>, RestoreError> {
+    let args = choice.args;
+    if !(args.without_credentials || args.old_credentials || args.newest_credentials) {
+        source.check_later_credentials().await?;
+    }
+    let of_moment = source.credentials(objects, false).await;
+    choice.were_required = of_moment.is_ok_and(|saved| saved.is_some_and(|saved| saved.were_required()));
+    match source.credentials(objects, !args.old_credentials).await {
+        Err(RestoreError::Credentials(_)) if args.without_credentials => {
+            // A cluster whose credentials cannot be read has had some, so it counts as secure.
+            choice.were_required = true;
+            Ok(None)
+        }
+        saved => saved,
+    }
 }
 
 /// Turns the data of etcd into a backup (ADR 47). etcd's file has no cluster id and no time, and its log has nothing to do with the new one.

@@ -391,7 +391,7 @@ fn archives_of_each_release_are_verified_and_restored_at_each_moment() {
         succeeds(vaultdb().args(["backup", "verify", archive, "--identity", KEY_FILE]));
         for moment in expected["moments"].as_array().unwrap() {
             let to = moment["revision"].to_string();
-            let mut args = vec![archive, "--to", &to, "--identity", KEY_FILE];
+            let mut args = vec![archive, "--to", &to, "--old-credentials", "--identity", KEY_FILE];
             let line = moment["line"].as_str().map(line_id);
             if let Some(line) = &line {
                 args.extend(["--cluster", line]);

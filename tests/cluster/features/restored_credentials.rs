@@ -2,14 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::{json, Value};
+use vaultdb_kv::backup::{BackupEncoder, BackupFormat};
+use vaultdb_storage::BackupFile;
 
 use crate::core::backup::restore_args;
 use crate::features::archive_commands::recipient;
 use crate::support::access::{self, Access};
 use crate::support::cluster::FORM_LIMIT;
-use crate::support::commands::{client, succeeds};
+use crate::support::commands::{client, fails, succeeds};
 use crate::support::frozen::KEY_FILE;
 use crate::support::{eventually, http, vaultdb, Cluster, Plan, Request};
 
@@ -25,7 +28,7 @@ struct Site {
     lease: String,
 }
 
-fn text(command: &mut std::process::Command) -> String {
+fn text(command: &mut Command) -> String {
     String::from_utf8(succeeds(command)).unwrap()
 }
 
@@ -101,11 +104,23 @@ impl Site {
 
     /// Returns what the command prints.
     fn restore(&mut self, from: &str, flags: &[&str]) -> String {
+        text(&mut self.restore_command(from, flags))
+    }
+
+    #[track_caller]
+    fn refuses(&mut self, from: &str, flags: &[&str], named: &[&str]) {
+        fails(&mut self.restore_command(from, flags), 2, named);
+        assert_eq!(fs::read_dir(&self.cluster.nodes[0].data).unwrap().count(), 1, "only the lock is left");
+    }
+
+    fn restore_command(&mut self, from: &str, flags: &[&str]) -> Command {
         if self.cluster.nodes[0].runs() {
             self.cluster.kill9(0);
         }
         self.cluster.wipe(0);
-        text(vaultdb().args(restore_args(&self.cluster, 0, &self.path(from))).args(flags))
+        let mut command = vaultdb();
+        command.args(restore_args(&self.cluster, 0, &self.path(from))).args(flags);
+        command
     }
 
     /// Starts the restored node, which has its secret in its directory.
@@ -166,23 +181,65 @@ fn clients_work_after_the_restore_of_a_file_or_it_says_which_do_not() {
     assert_says(&site.restore("admin", &[&other]), &["2 tokens", "clients need the new ca.pem"]);
     assert_eq!(site.clients_after_start(OTHER_SECRET), ["token", "lease", "password"]);
 
-    assert_says(&site.restore("operator", &[&other]), &["none, because they are sealed"]);
-    assert_says(&site.restore("admin", &[]), &["lets anyone in"]);
-    assert_says(&site.restore("keys", &[&same]), &["none, because the backup has none"]);
+    site.refuses("operator", &[&other], &["sealed", "--without-credentials"]);
+    site.refuses("keys", &[&same], &["lacks the tokens", "--without-credentials"]);
+    assert_says(&site.restore("keys", &[&same, "--without-credentials"]), &["none, as asked"]);
 }
 
 #[test]
-fn a_revocation_in_an_idle_cluster_holds_unless_an_earlier_moment_is_restored() {
+fn only_insecure_opens_the_data_of_a_secure_cluster() {
+    let mut site = Site::start(|dir| vec![format!("--backup-to={}", dir.join("archive").display())]);
+    let save = |name: &str, flags: &[&str]| {
+        let mut command = client(&site.cluster, &["backup", "save"]);
+        command.arg(site.path(name)).args(flags);
+        command
+    };
+    succeeds(&mut save("file", &[]));
+    succeeds(&mut save("keys", &["--without-credentials"]));
+    fails(&mut save("open.db", &["--format=etcd"]), 1, &["user root", "--insecure"]);
+    assert!(!site.path("open.db").exists());
+    succeeds(&mut save("open.db", &["--format=etcd", "--insecure"]));
+    auth(&site.cluster, "user/add", json!({ "name": "root", "password": "pw" })).unwrap();
+    auth(&site.cluster, "user/grant", json!({ "user": "root", "role": "root" })).unwrap();
+    succeeds(&mut save("etcd.db", &["--format=etcd"]));
+    wait_archived(&site.cluster);
+
+    for from in ["file", "keys", "etcd.db", "archive"] {
+        for flags in [&[][..], &["--without-credentials"]] {
+            site.refuses(from, flags, &["--cluster-secret-file", "--insecure"]);
+        }
+        site.restore(from, &["--insecure"]);
+    }
+}
+
+#[test]
+fn a_backup_that_omits_data_must_be_asked_for() {
+    let cluster = Cluster::start(1);
+    let file = cluster.dir().join("backup");
+    succeeds(client(&cluster, &["backup", "save"]).arg(&file));
+    let mut header = BackupFile::open(&file).unwrap().verify().unwrap().0;
+    header.omitted = Some("create revisions and versions of keys".into());
+    let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::V1);
+    fs::write(&file, [beginning, encoder.end()].concat()).unwrap();
+    let mut restore = vaultdb();
+    restore.arg("restore").arg(&file).arg("-id=n").arg(cluster.dir().join("restored"));
+    fails(&mut restore, 2, &["omits create revisions", "--allow-incomplete"]);
+    succeeds(restore.arg("--allow-incomplete"));
+}
+
+fn wait_archived(cluster: &Cluster) {
+    eventually("the archive is current", FORM_LIMIT, || {
+        let backup = cluster.status(0).0["backup"].clone();
+        (backup["age_seconds"].as_f64() == Some(0.0)).then_some(()).ok_or(backup.to_string())
+    });
+}
+
+#[test]
+fn a_revocation_in_an_idle_cluster_holds_unless_the_old_credentials_are_asked_for() {
     let mut site = Site::start(|dir| {
         let to = format!("--backup-to={}", dir.join("archive").display());
         vec![to, format!("--backup-recipient={}", recipient())]
     });
-    let wait_archived = |cluster: &Cluster| {
-        eventually("the archive is current", FORM_LIMIT, || {
-            let backup = cluster.status(0).0["backup"].clone();
-            (backup["age_seconds"].as_f64() == Some(0.0)).then_some(()).ok_or(backup.to_string())
-        });
-    };
     wait_archived(&site.cluster);
     let before = site.cluster.must_put(0, "k", "before").to_string();
     site.cluster.must_put(0, "k", "last");
@@ -194,11 +251,35 @@ fn a_revocation_in_an_idle_cluster_holds_unless_an_earlier_moment_is_restored() 
     let (secret, revoked) = (site.secret_flag.clone(), ["ca.pem", "session", "password"]);
     for (flags, working, warns) in [
         (&[][..], &revoked[..], false),
-        (&["--to", &before], &ALL, true),
-        (&["--to", &before, "--newest-credentials"], &revoked, false),
+        (&["--to", &before], &revoked, false),
+        (&["--to", &before, "--old-credentials"], &ALL, true),
     ] {
         let printed = site.restore("archive", &[&[&secret, "--identity", KEY_FILE], flags].concat());
         assert_eq!(printed.contains("warning"), warns, "{printed}");
         assert_eq!(site.clients_after_start(access::CLUSTER_SECRET), working, "{flags:?}");
     }
+}
+
+#[test]
+fn a_revocation_in_a_later_timeline_is_not_passed_over() {
+    let mut site = Site::start(|dir| vec![format!("--backup-to={}", dir.join("archive").display())]);
+    let flags = site.cluster.nodes[0].flags.clone();
+    let secret = site.secret_flag.clone();
+    let before = site.cluster.must_put(0, "k", "before").to_string();
+    wait_archived(&site.cluster);
+    let restore_and_archive = |site: &mut Site| {
+        site.restore("archive", &[&secret, "--to", &before]);
+        site.cluster.nodes[0].flags.clone_from(&flags);
+        site.cluster.restart(0);
+        site.cluster.wait_formed();
+        wait_archived(&site.cluster);
+    };
+    // The second restore meets a later timeline with the same credentials.
+    restore_and_archive(&mut site);
+    restore_and_archive(&mut site);
+    assert_eq!(site.cluster.ask(0, &Request::delete("/v1/tokens/app")).status, 200);
+    wait_archived(&site.cluster);
+    let mut again = site.restore_command("archive", &[&secret, "--to", &before]);
+    fails(&mut again, 1, &["later timeline", "--newest-credentials"]);
+    succeeds(again.arg("--newest-credentials"));
 }
