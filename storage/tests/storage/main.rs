@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod archive_state;
 mod authors;
 mod common;
 mod conditional_writes;

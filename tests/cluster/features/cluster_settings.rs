@@ -185,8 +185,13 @@ fn a_restored_cluster_writes_only_when_told_and_never_in_plain_text() {
 /// Returns once the node has refused to continue, and checks that it has written nothing.
 fn wait_vanished(cluster: &Cluster, node: usize, archive: &str) {
     snapshots::put(cluster, node, "key", "not archived");
+    eventually("the node has no restorable revision", FORM_LIMIT, || {
+        let backup = cluster.status(node).0["backup"].clone();
+        (backup["revision"].is_null() && backup["problem"].is_string())
+            .then_some(())
+            .ok_or(backup.to_string())
+    });
     wait_degraded(cluster, node, "backup", "has vanished");
-    assert!(cluster.status(node).0["backup"]["revision"].is_null());
     let lines = fs::read_dir(archive).into_iter().flatten().flatten();
     assert_eq!(lines.filter(|line| line.path().join("full").exists()).count(), 0);
 }
