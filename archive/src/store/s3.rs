@@ -23,8 +23,6 @@ const RETRIES_MAX: usize = 4;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// No retry begins later than this after the request.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(180);
-/// With this share of its time as the longest pause, a command waits up to 10 s between attempts.
-const PAUSE_SHARE: u32 = 60;
 
 pub(super) type Variables = BTreeMap<String, String>;
 
@@ -54,9 +52,8 @@ pub(super) fn connect(bucket: &str, variables: &Variables, access: Access) -> Re
 }
 
 fn retries(policy: Option<RetryPolicy>) -> RetryConfig {
-    let max_backoff = policy.map_or(RETRY_PAUSE_MAX, |policy| policy.time_max / PAUSE_SHARE);
     RetryConfig {
-        backoff: BackoffConfig { max_backoff, ..BackoffConfig::default() },
+        backoff: BackoffConfig { max_backoff: RETRY_PAUSE_MAX, ..BackoffConfig::default() },
         max_retries: policy.map_or(RETRIES_MAX, |_| usize::MAX),
         retry_timeout: policy.map_or(RETRY_TIME_MAX, |policy| policy.time_max),
     }
