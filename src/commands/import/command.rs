@@ -8,17 +8,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use clap::Args;
-use indicatif::ProgressBar;
 use serde_json::json;
-use vaultdb_client::{Cluster, Status};
+use tempfile::spooled_tempfile;
+use vaultdb_client::Cluster;
 
-use super::checkpoint::{Checkpoint, CheckpointFile};
 use super::dry_run::DryRun;
 use super::flags::{Format, FormatArgs};
 use super::from_etcd::EtcdArgs;
 use super::record::{BadLine, Record};
 use super::records::Records;
-use super::spool::Spooling;
+use super::spool::{Spooling, IN_MEMORY_BYTES_MAX};
 use super::update::Update;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
@@ -31,8 +30,7 @@ const AFTER_HELP: &str = "\
 Existing keys are overwritten. If a key appears twice, the last value wins. An import is not atomic.
 Keys with a lease are skipped.
 
-The input is checked before anything is written. If the import of a file is interrupted, run the
-same command again: it resumes from FILE.resume.";
+The input is checked before anything is written. If an import is interrupted, run it again.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
@@ -52,24 +50,12 @@ pub struct ImportArgs {
     /// Show the format and mark each change with +, ~ or -; write nothing
     #[arg(long)]
     dry_run: bool,
-    /// Start from the first key, even after an interrupted import
-    #[arg(long)]
-    restart: bool,
     #[command(flatten)]
     format: FormatArgs,
     #[command(flatten)]
     etcd: EtcdArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
-}
-
-struct Import<'a> {
-    cluster: &'a Cluster,
-    /// What the cluster has acknowledged.
-    done: Checkpoint,
-    /// `None` if the import cannot be resumed.
-    checkpoints: Option<&'a CheckpointFile>,
-    progress: ProgressBar,
 }
 
 impl ImportArgs {
@@ -160,60 +146,55 @@ impl ImportArgs {
 
     async fn import_pipe(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
         // The file has no name, so it is gone however the process ends.
-        let (records, total) = match tempfile::tempfile() {
-            Ok(mut copy) => {
-                let checked = check(self.records(Spooling::new(input, &copy))?, Checkpoint::default(), None);
-                let (total, _) = checked.map_err(|error| self.refusal(error))?;
-                copy.rewind().map_err(|error| self.failure(error))?;
-                (self.records(copy)?, Some(total))
-            }
-            // As in a container whose file system is read-only.
-            Err(error) => {
-                remark(&format!(
-                    "the input is not checked first, for lack of a temporary file (see TMPDIR): {error}"
-                ));
-                (self.records(input)?, None)
-            }
-        };
-        let progress = progress::of_keys("importing");
-        if let Some(total) = total {
-            progress::set_total(&progress, total);
-        }
-        let import = Import { cluster, done: Checkpoint::default(), checkpoints: None, progress };
-        let (counts, format) = import.run(records).await.map_err(|error| self.failure(error))?;
-        self.report(counts, format, 0)
+        let mut copy = spooled_tempfile(IN_MEMORY_BYTES_MAX);
+        let total = self.check(Spooling::new(input, &mut copy))?;
+        self.write(cluster, copy, total).await
     }
 
-    async fn import_file(&self, cluster: &Cluster, mut file: File) -> Result<(), Failure> {
-        let start = Checkpoint::start(cluster.status::<Status>().await?.cluster.id);
-        let checkpoints = CheckpointFile::beside(&self.file);
-        let saved = checkpoints.load().filter(|_| !self.restart);
-        let checked = check(self.records(&file)?, start, saved.as_ref());
-        let (total, done) = checked.map_err(|error| self.refusal(error))?;
-        let skipped = done.records;
-        if skipped > 0 {
-            remark(&format!("resuming after {skipped} of {total} keys (--restart starts from the first)"));
-        } else if saved.is_some() {
-            remark(
-                "the file or the cluster differs from the interrupted import: starting from the first key",
-            );
+    async fn import_file(&self, cluster: &Cluster, file: File) -> Result<(), Failure> {
+        let total = self.check(&file)?;
+        self.write(cluster, file, total).await
+    }
+
+    /// Reads all records, and returns how many are to be written.
+    fn check(&self, input: impl Read) -> Result<u64, Failure> {
+        let progress = progress::of_keys("checking");
+        let mut total = 0;
+        for record in without_leased(self.records(input)?, &mut 0) {
+            record.map_err(|error| self.refusal(error))?;
+            total += 1;
+            progress.inc(1);
         }
-        // An outdated checkpoint would make a later import skip keys.
-        let forget = || {
-            checkpoints
-                .remove()
-                .map_err(|e| Failure::Other(format!("cannot remove {}: {e}", checkpoints.path.display())))
-        };
-        if skipped == 0 {
-            forget()?;
-        }
-        file.rewind().map_err(|error| self.failure(error))?;
-        let progress = progress::of_keys("importing").with_position(skipped);
+        Ok(total)
+    }
+
+    async fn write(
+        &self,
+        cluster: &Cluster,
+        mut checked: impl Read + Seek,
+        total: u64,
+    ) -> Result<(), Failure> {
+        checked.rewind().map_err(|error| self.failure(error))?;
+        let mut records = self.records(checked)?;
+        let progress = progress::of_keys("importing");
         progress::set_total(&progress, total);
-        let import = Import { cluster, done, checkpoints: Some(&checkpoints), progress };
-        let (counts, format) = import.run(self.records(file)?).await.map_err(|error| self.failure(error))?;
-        forget()?;
-        self.report(counts, format, skipped)
+        let mut counts = Counts::default();
+        loop {
+            let done = counts.imported;
+            let chunk = read_chunk(without_leased(&mut records, &mut counts.skipped))
+                .map_err(|error| self.failure(stopped_after(done, error)))?;
+            if chunk.is_empty() {
+                break;
+            }
+            upload(cluster, &chunk)
+                .await
+                .map_err(|error| self.failure(format!("{error}. {}", error.outlook(done))))?;
+            counts.imported += chunk.len() as u64;
+            progress.set_position(counts.imported);
+        }
+        progress.finish_and_clear();
+        remark_on(&records, counts.skipped);
+        self.report(counts, records.format())
     }
 
     fn records<'a>(&self, input: impl Read + 'a) -> Result<Records<'a>, Failure> {
@@ -225,21 +206,15 @@ impl ImportArgs {
         self.add_prefix.as_deref().unwrap_or_default().as_bytes()
     }
 
-    fn report(
-        &self,
-        Counts { imported, skipped }: Counts,
-        format: Format,
-        resumed_after: u64,
-    ) -> Result<(), Failure> {
+    fn report(&self, Counts { imported, skipped }: Counts, format: Format) -> Result<(), Failure> {
         let mut text = format!("imported {}", count_keys(imported));
         // Scripts may compare the whole line for the formats that release 0.3.0 reads.
         if io::stdout().is_terminal() || !matches!(format, Format::Ndjson | Format::Csv | Format::Tsv) {
             text += &format!(", read as {format}");
         }
-        self.cluster.output.print(
-            &text,
-            &json!({ "imported": imported, "skipped": skipped, "resumed_after": resumed_after, "format": format }),
-        )
+        self.cluster
+            .output
+            .print(&text, &json!({ "imported": imported, "skipped": skipped, "format": format }))
     }
 
     fn refusal(&self, error: BadLine) -> Failure {
@@ -250,58 +225,6 @@ impl ImportArgs {
         match is_standard_stream(&self.file) {
             true => Failure::Other(format!("standard input: {error}")),
             false => Failure::Other(format!("{}: {error}", self.file.display())),
-        }
-    }
-}
-
-/// Reads all records. Returns their number and where to begin: at `saved` if it fits, otherwise at `start`.
-fn check(
-    records: Records<'_>,
-    start: Checkpoint,
-    saved: Option<&Checkpoint>,
-) -> Result<(u64, Checkpoint), BadLine> {
-    let progress = progress::of_keys("checking");
-    let (mut read, mut begin) = (start.clone(), start);
-    for record in without_leased(records, &mut 0) {
-        read.advance(&record?);
-        progress.inc(1);
-        if saved == Some(&read) {
-            begin = read.clone();
-        }
-    }
-    Ok((read.records, begin))
-}
-
-impl Import<'_> {
-    /// The counts include the records that were done before.
-    async fn run(mut self, mut input: Records<'_>) -> Result<(Counts, Format), String> {
-        let mut leased = 0;
-        let mut records = without_leased(&mut input, &mut leased).skip(self.done.records as usize);
-        loop {
-            let done = self.done.records;
-            let chunk = read_chunk(&mut records).map_err(|error| stopped_after(done, error))?;
-            if chunk.is_empty() {
-                break;
-            }
-            upload(self.cluster, &chunk)
-                .await
-                .map_err(|error| format!("{error}. {}", error.outlook(done)))?;
-            chunk.iter().for_each(|record| self.done.advance(record));
-            self.progress.set_position(self.done.records);
-            self.save_checkpoint();
-        }
-        drop(records);
-        self.progress.finish_and_clear();
-        remark_on(&input, leased);
-        Ok((Counts { imported: self.done.records, skipped: leased }, input.format()))
-    }
-
-    fn save_checkpoint(&mut self) {
-        let Some(file) = self.checkpoints else { return };
-        if let Err(error) = file.save(&self.done) {
-            let text = format!("this import cannot be resumed: {}: {error}", file.path.display());
-            self.progress.suspend(|| remark(&text));
-            self.checkpoints = None;
         }
     }
 }

@@ -25,7 +25,7 @@ const QUOTED_BYTES_MAX: usize = 200;
 #[group(
     args = ["from_etcd", "prefix", "with_leased", "etcd_ca", "etcd_user"],
     requires = "from_etcd",
-    conflicts_with_all = ["file", "restart", "dry_run", "FormatArgs"]
+    conflicts_with_all = ["file", "dry_run", "FormatArgs"]
 )]
 pub struct EtcdArgs {
     /// Copy from the running etcd that has this client URL

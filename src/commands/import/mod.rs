@@ -4,12 +4,10 @@
 //!    `properties`, or as a `tree` for `kubernetes` and `flatten`. `foreign` names other files.
 //! 2. `command` checks the whole input first, then reads it again in chunks. For that, `spool` copies a pipe.
 //! 3. `upload` writes a chunk. The next one begins when it is complete, so the last value of a key wins.
-//! 4. `checkpoint` notes how much is complete, so that an interrupted import can resume.
 //!
 //! With `--changed` or `--prune`, `update` holds the whole input instead, and writes the `difference` from the cluster.
-//! With `--from-etcd`, `from_etcd` reads the chunks from a running etcd instead, and there are no checkpoints.
+//! With `--from-etcd`, `from_etcd` reads the chunks from a running etcd instead.
 
-mod checkpoint;
 mod command;
 pub mod csv;
 mod decode;

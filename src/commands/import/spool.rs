@@ -1,19 +1,22 @@
 //! Keeps a copy of a pipe while it is checked, so that it can be read a second time.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
+
+use tempfile::SpooledTempFile;
 
 /// Ends an input that has no end before it fills a large disk.
 const SPOOL_BYTES_MAX: u64 = 64 << 30;
+/// An input of this size needs no file, which a container with a read-only file system could not create.
+pub const IN_MEMORY_BYTES_MAX: usize = 16 << 20;
 
 pub struct Spooling<'a, R> {
     input: R,
-    copy: &'a File,
+    copy: &'a mut SpooledTempFile,
     bytes: u64,
 }
 
 impl<'a, R> Spooling<'a, R> {
-    pub fn new(input: R, copy: &'a File) -> Self {
+    pub fn new(input: R, copy: &'a mut SpooledTempFile) -> Self {
         Self { input, copy, bytes: 0 }
     }
 }

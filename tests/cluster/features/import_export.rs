@@ -109,10 +109,9 @@ fn an_export_outlasts_a_restart_but_one_that_is_cut_off_fails_and_so_does_its_im
 }
 
 #[test]
-fn an_import_resumes_only_with_the_same_keys_and_cluster() {
+fn an_import_that_is_run_again_writes_every_key() {
     let cluster = Cluster::start(1);
-    let other = Cluster::start_plan(&Plan::nodes(1));
-    let (file, checkpoint) = (cluster.dir().join("keys.csv"), cluster.dir().join("keys.csv.resume"));
+    let file = cluster.dir().join("keys.csv");
     let last_line = format!("line {}", KEYS + 1);
     fs::write(&file, rows("a") + "malformed").unwrap();
     fails(client(&cluster, &["import"]).arg(&file), 1, &[&last_line, "Nothing was imported"]);
@@ -120,21 +119,10 @@ fn an_import_resumes_only_with_the_same_keys_and_cluster() {
 
     fs::write(&file, rows("a") + "last," + &"x".repeat((1536 << 10) + 1)).unwrap();
     fails(client(&cluster, &["import"]).arg(&file), 1, &[&last_line, "value_too_large"]);
-    let saved = fs::read(&checkpoint).unwrap();
-    for (target, value, flags, first_value) in [
-        (&cluster, "a", &[][..], "changed"),
-        (&cluster, "a", &["--restart"], "a"),
-        (&cluster, "b", &[], "b"),
-        (&other, "a", &[], "a"),
-    ] {
-        fs::write(&file, rows(value) + "last,corrected").unwrap();
-        fs::write(&checkpoint, &saved).unwrap();
-        target.must_put(0, &key(0), "changed");
-        let output = client(target, &["import"]).arg(&file).args(flags).output().unwrap();
-        assert!(output.status.success() && !checkpoint.exists(), "{output:?}");
-        assert_eq!(target.must_get(0, &key(0)).as_deref(), Some(first_value));
-        assert_eq!(pairs(target).len(), KEYS + 1);
-    }
+    succeeds(&mut client(&cluster, &["del", "--prefix", "key/"]));
+    fs::write(&file, rows("a") + "last,corrected").unwrap();
+    succeeds(client(&cluster, &["import"]).arg(&file));
+    assert_eq!(pairs(&cluster).len(), KEYS + 1);
 }
 
 #[test]
@@ -185,8 +173,12 @@ fn a_faulty_pipe_and_a_dry_run_write_nothing() {
     assert_eq!(report["first"][1], json!({ "key": "b", "value": "0" }));
     assert_eq!(stream(&cluster), before);
 
-    let unchecked = import(&[], "c,3").env("TMPDIR", cluster.dir().join("missing")).output().unwrap();
-    assert!(String::from_utf8_lossy(&unchecked.stderr).contains("not checked first"), "{unchecked:?}");
+    let missing = cluster.dir().join("missing");
+    let large = format!("c,{}\n", "3".repeat(1 << 20)).repeat(17);
+    fails(import(&[], &large).env("TMPDIR", &missing), 1, &["set TMPDIR", "Nothing was imported"]);
+    fails(import(&[], &(rows("a") + "malformed")).env("TMPDIR", &missing), 1, &["Nothing was imported"]);
+    assert_eq!(stream(&cluster), before);
+    succeeds(import(&[], "c,3").env("TMPDIR", &missing));
     assert_eq!(cluster.must_get(0, "c").as_deref(), Some("3"));
 
     cluster.must_put(0, "d%FF", "4");
