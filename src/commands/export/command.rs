@@ -1,7 +1,4 @@
 //! The flags and the steps of an export.
-//!
-//! An export of NDJSON has no trailer, so that every line is a key. To let the reader notice an incomplete export anyway, one that
-//! fails ends with a line that `import` refuses, and one that is killed while it writes to a pipe ends in the middle of a line.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -20,11 +17,6 @@ use crate::commands::prefix::{find_neighbors, PrefixArgs};
 use crate::commands::progress;
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
-
-/// Of the last line of NDJSON so far, an export holds this back.
-const LINE_END: &str = "}\n";
-/// A pipe takes a write of this size whole or not at all (`PIPE_BUF`).
-const ATOMIC_WRITE_BYTES: usize = 4096;
 
 #[derive(Debug, Args)]
 pub struct ExportArgs {
@@ -97,40 +89,12 @@ impl ExportArgs {
                     .add(&item)
                     .map_err(|reason| Failure::Other(format!("key {}: {reason}", show_key(&key))))?;
             }
-            let held_back = if self.format == Format::Ndjson { LINE_END.len() } else { 0 };
-            let ready = writer.unwritten.drain(..writer.unwritten.len().saturating_sub(held_back));
-            pieces(&for_stdout(ready.as_str().as_bytes()))
-                .try_for_each(|piece| out.write_all(piece))
-                .map_err(cannot_write)?;
+            out.write_all(&for_stdout(writer.take_ready().as_bytes())).map_err(cannot_write)?;
         }
         Ok(())
     }
 }
 
-/// Splits lines into atomic writes, so that each ends within a line.
-fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let around_end = lines.iter().skip(ATOMIC_WRITE_BYTES - 1).take(2);
-        let shorter_by = if around_end.copied().any(|byte| byte == b'\n') { LINE_END.len() } else { 0 };
-        lines.split_off(..lines.len().min(ATOMIC_WRITE_BYTES - shorter_by)).filter(|piece| !piece.is_empty())
-    })
-}
-
 fn cannot_write(error: io::Error) -> Failure {
     Failure::Other(format!("cannot write to standard output: {error}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_write_ends_with_a_complete_line() {
-        for length in 10..300 {
-            let lines = format!("{{{}}}\n", "x".repeat(length)).repeat(1_000) + "{";
-            let pieces: Vec<_> = pieces(lines.as_bytes()).collect();
-            assert_eq!(pieces.concat(), lines.as_bytes());
-            assert!(pieces.iter().all(|piece| matches!(piece, [.., b'x' | b'{'])), "{length}");
-        }
-    }
 }

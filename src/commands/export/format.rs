@@ -1,6 +1,7 @@
 //! The text of an export.
 //!
-//! Invariant: `import` reads back the same bytes. A key for which that does not hold is an error.
+//! Invariant: `import` reads back the same bytes. A key for which that does not hold is an error. Only a complete export has
+//! the mark of its end, so `import` refuses one that was stopped or cut off.
 
 use std::borrow::Cow;
 use std::str::from_utf8;
@@ -9,6 +10,7 @@ use clap::ValueEnum;
 use serde_json::json;
 use vaultdb_client::Item;
 
+use crate::commands::import::completeness::{EXPORT_END, EXPORT_START};
 use crate::commands::import::csv::formula::{escape, ESCAPE, ESCAPED_COLUMN};
 use crate::commands::import::csv::header::are_names;
 use crate::commands::import::env::{is_name, is_windows_path};
@@ -25,6 +27,17 @@ pub enum Format {
     Json,
 }
 
+impl Format {
+    /// The end of the last line, before which the mark of the end belongs.
+    fn after_mark(self) -> &'static str {
+        match self {
+            Self::Ndjson => "}\n",
+            Self::Csv => "\n",
+            Self::Env | Self::Json => "",
+        }
+    }
+}
+
 pub struct Writer {
     format: Format,
     is_empty: bool,
@@ -38,9 +51,10 @@ pub struct Writer {
 impl Writer {
     pub fn new(format: Format) -> Self {
         let unwritten = match format {
-            Format::Csv => format!("key,value,{ESCAPED_COLUMN}\n"),
+            Format::Csv => format!("key,value,{ESCAPED_COLUMN},{EXPORT_END}\n"),
             Format::Json => "{".into(),
-            Format::Ndjson | Format::Env => String::new(),
+            Format::Env => format!("# {EXPORT_START}\n"),
+            Format::Ndjson => String::new(),
         };
         Self { format, is_empty: true, unwritten, leased: 0, unfit_name: None }
     }
@@ -73,14 +87,35 @@ impl Writer {
                 format!("{}\n  {}: {}", if self.is_empty { "" } else { "," }, to_json(&key), to_json(&value))
             }
         };
+        if self.is_empty && self.format == Format::Ndjson {
+            self.add_mark(&format!(",\"{EXPORT_START}\":true"));
+        }
         self.is_empty = false;
         Ok(())
     }
 
+    /// Takes the text that can be written before it is known which key is the last.
+    pub fn take_ready(&mut self) -> String {
+        let held_back = self.unwritten.split_off(self.mark_offset());
+        std::mem::replace(&mut self.unwritten, held_back)
+    }
+
     pub fn end(&mut self) {
-        if self.format == Format::Json {
-            self.unwritten += "\n}\n";
+        match self.format {
+            Format::Ndjson | Format::Csv if self.is_empty => {}
+            Format::Ndjson => self.add_mark(&format!(",\"{EXPORT_END}\":true")),
+            Format::Csv => self.add_mark("true"),
+            Format::Env => self.add_mark(&format!("# {EXPORT_END}\n")),
+            Format::Json => self.add_mark("\n}\n"),
         }
+    }
+
+    fn add_mark(&mut self, mark: &str) {
+        self.unwritten.insert_str(self.mark_offset(), mark);
+    }
+
+    fn mark_offset(&self) -> usize {
+        self.unwritten.len().saturating_sub(self.format.after_mark().len())
     }
 
     /// Ends with something that is not valid, so that a part does not pass for the whole.
@@ -106,7 +141,7 @@ fn csv_row(key: &str, value: &str) -> String {
         (false, true) => "value",
         (false, false) => "",
     };
-    format!("{},{},{escaped}\n", csv_cell(&safe_key), csv_cell(&safe_value))
+    format!("{},{},{escaped},\n", csv_cell(&safe_key), csv_cell(&safe_value))
 }
 
 fn csv_cell(text: &str) -> Cow<'_, str> {
@@ -127,8 +162,7 @@ fn env_line(key: &str, value: &str) -> Result<String, &'static str> {
     if value.contains('\0') {
         return Err("a .env file cannot hold a zero byte: use another --format");
     }
-    // `sep=x` would declare the delimiter of a CSV file.
-    if key != "sep" && value.chars().all(|c| c.is_ascii_alphanumeric() || "_./:@%+-".contains(c)) {
+    if value.chars().all(|c| c.is_ascii_alphanumeric() || "_./:@%+-".contains(c)) {
         return Ok(format!("{key}={value}\n"));
     }
     if !value.contains(['\'', '\r']) {
@@ -234,10 +268,24 @@ mod tests {
     }
 
     #[test]
+    fn no_export_that_is_cut_off_gives_other_keys_than_the_whole() {
+        for (format, seed) in FORMATS.into_iter().flat_map(|format| (0..40).map(move |seed| (format, seed))) {
+            let (pairs, mut writer) = export(format, seed);
+            let mut text = writer.take_ready();
+            writer.end();
+            text += &writer.unwritten;
+            for (end, _) in text.char_indices() {
+                let imported = import(&text[..end], &FormatArgs::default()).unwrap_or_default();
+                assert!(imported.is_empty() || imported == pairs, "{:?}", &text[..end]);
+            }
+        }
+    }
+
+    #[test]
     fn no_cell_begins_like_a_formula() {
-        assert_eq!(csv_row("=a", "-1"), "'=a,'-1,key value\n");
-        assert_eq!(csv_row("a", "b;@c"), "a,\"b;'@c\",value\n");
-        assert_eq!(csv_row("a", "1-2"), "a,1-2,\n");
+        assert_eq!(csv_row("=a", "-1"), "'=a,'-1,key value,\n");
+        assert_eq!(csv_row("a", "b;@c"), "a,\"b;'@c\",value,\n");
+        assert_eq!(csv_row("a", "1-2"), "a,1-2,,\n");
         for seed in 0..SEEDS {
             let text = export(Format::Csv, seed).1.unwritten;
             // As a spreadsheet that expects semicolons or tabs splits it.

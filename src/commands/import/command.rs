@@ -13,7 +13,7 @@ use tempfile::spooled_tempfile;
 use vaultdb_client::Cluster;
 
 use super::dry_run::DryRun;
-use super::flags::{Format, FormatArgs};
+use super::flags::{prefix_parser, Format, FormatArgs};
 use super::from_etcd::EtcdArgs;
 use super::record::{BadLine, Record};
 use super::records::Records;
@@ -21,7 +21,7 @@ use super::spool::{Spooling, IN_MEMORY_BYTES_MAX};
 use super::update::Update;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{count_keys, remark};
+use crate::commands::output::{can_ask, confirm_unless, count_keys, remark, shell_word, show_key};
 use crate::commands::progress;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, locate, take_stdin};
@@ -30,7 +30,8 @@ const AFTER_HELP: &str = "\
 Existing keys are overwritten. If a key appears twice, the last value wins. An import is not atomic.
 Keys with a lease are skipped.
 
-The input is checked before anything is written. If an import is interrupted, run it again.";
+If the input is incomplete or a line is ambiguous, nothing is written, and the error names the flag
+that resolves it. If an import is interrupted, run it again.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
@@ -39,14 +40,20 @@ pub struct ImportArgs {
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Put this before every key, such as app/
-    #[arg(long, value_name = "PREFIX")]
+    #[arg(long, value_name = "PREFIX", value_parser = prefix_parser())]
     add_prefix: Option<OsString>,
     /// Write only the keys whose values differ; up to 128 changes are one atomic write
     #[arg(long, conflicts_with = "from_etcd")]
     changed: bool,
     /// Like --changed, and delete the keys with this prefix that the input lacks [default: that of --add-prefix]
-    #[arg(long, value_name = "PREFIX", require_equals = true, conflicts_with = "from_etcd")]
+    #[arg(long, value_name = "PREFIX", require_equals = true, conflicts_with_all = ["from_etcd", "partial"])]
     prune: Option<Option<OsString>>,
+    /// With --prune: delete all keys of the cluster that the input lacks
+    #[arg(long, requires = "prune", conflicts_with = "add_prefix")]
+    all: bool,
+    /// With --prune: go on although the prefix lacks a separator, or the input looks like an error response
+    #[arg(long, requires = "prune")]
+    yes: bool,
     /// Show the format and mark each change with +, ~ or -; write nothing
     #[arg(long)]
     dry_run: bool,
@@ -108,6 +115,8 @@ impl ImportArgs {
         if self.dry_run {
             return update.dry_run(cluster).await?.print(format, leased, output);
         }
+        self.confirm(pruned_prefix.and_then(doubt_of_prefix))?;
+        self.confirm(update.doubt_of_error_response(self.added_prefix()))?;
         let equal = update.drop_equal(cluster).await?;
         update.write(cluster).await?;
         let (imported, deleted) = (update.records.len() as u64, update.pruned.len());
@@ -115,16 +124,27 @@ impl ImportArgs {
   &json!({ "imported": imported, "deleted": deleted, "equal": equal, "skipped": leased, "format": format }))
     }
 
-    /// It must end with a separator, because `app` would also prune `apple/`.
     fn pruned_prefix(&self) -> Result<Option<&[u8]>, Failure> {
         let Some(given) = &self.prune else { return Ok(None) };
         let prefix = given.as_ref().map_or(self.added_prefix(), |prefix| prefix.as_bytes());
-        if !prefix.last().is_some_and(u8::is_ascii_punctuation) {
-            return Err(Failure::usage(
-                "--prune needs a prefix that ends with a separator: give --add-prefix app/ or --prune=app/",
-            ));
+        match (prefix.is_empty(), self.all) {
+            (true, false) => Err(Failure::usage(
+                "--prune needs a prefix: give --add-prefix app/ or --prune=app/, or --all for all keys",
+            )),
+            (false, true) => Err(Failure::usage("give --prune a prefix or --all, not both")),
+            _ => Ok(Some(prefix)),
         }
-        Ok(Some(prefix))
+    }
+
+    fn confirm(&self, doubt: Option<String>) -> Result<(), Failure> {
+        let Some(doubt) = doubt.filter(|_| !self.yes) else { return Ok(()) };
+        if !can_ask() {
+            return Err(Failure::Other(format!(
+                "{doubt}. Nothing was imported: if that is meant, give --yes"
+            )));
+        }
+        remark(&doubt);
+        confirm_unless(self.yes, "go on")
     }
 
     async fn compare(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
@@ -227,6 +247,17 @@ impl ImportArgs {
             false => Failure::Other(format!("{}: {error}", self.file.display())),
         }
     }
+}
+
+/// `app` also prunes `apple/`. As `--add-prefix`, it replaces `app/color` with `appcolor`, even where there is no neighbor.
+fn doubt_of_prefix(prefix: &[u8]) -> Option<String> {
+    prefix.last().is_some_and(|last| !last.is_ascii_punctuation()).then(|| {
+        let folder = shell_word(&[prefix, b"/"].concat());
+        format!(
+            "--prune covers all keys that begin with {}, and not only the folder {folder}",
+            show_key(prefix)
+        )
+    })
 }
 
 fn without_leased<'a>(

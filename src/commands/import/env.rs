@@ -1,16 +1,16 @@
 //! Reads `.env` files: `KEY=value`, with quotes, `export` and comments. Variables are never expanded.
 //!
 //! Shells, Docker and Java read such lines too, each in its own way. Without `--format`, a line on which they disagree is
-//! noted, or refused if the input hints at one of them.
+//! refused.
 
 use std::io::BufRead;
 
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 
+use super::completeness::{Completeness, EXPORT_END, EXPORT_START};
 use super::flags::{Format, FormatArgs};
 use super::lines::{Lines, BYTE_ORDER_MARK, LINE_BREAKS};
-use super::properties::has_java_escape;
-use super::record::{BadLine, Notes, Record};
+use super::record::{BadLine, Record};
 use super::sample::Sample;
 use super::shell::{self, Statement};
 
@@ -33,6 +33,7 @@ pub struct Env {
     /// What is left of a line that is read as a shell does.
     statement: Statement,
     is_format_given: bool,
+    keeps_variables: bool,
     /// Neither the name of the file nor a line rules this program out.
     may_be_for_java: bool,
     may_be_for_docker: bool,
@@ -47,6 +48,7 @@ impl Env {
             format,
             statement: Statement::default(),
             is_format_given: args.format.is_some(),
+            keeps_variables: args.keep_variables,
             may_be_for_java: !has_export && !sample.is_named_env(),
             may_be_for_docker: !has_export,
             is_named_docker: sample.name().starts_with("docker") && !sample.name().contains("compose"),
@@ -56,69 +58,59 @@ impl Env {
     pub fn read(
         &mut self,
         lines: &mut Lines<impl BufRead>,
-        notes: &mut Notes,
+        completeness: &mut Completeness,
     ) -> Result<Option<Record>, BadLine> {
         loop {
-            if let Some(record) = self.statement.read(lines, notes)? {
+            if let Some(record) = self.statement.read(lines)? {
                 return Ok(Some(record));
             }
             let Some(text) = lines.read()? else { return Ok(None) };
             let (line, text) = (lines.number, text.trim_start_matches(BYTE_ORDER_MARK).trim_start());
+            match text.strip_prefix('#').map(str::trim) {
+                Some(EXPORT_START) => completeness.start_export(line)?,
+                Some(EXPORT_END) => completeness.end_export(),
+                _ => {}
+            }
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }
             let has_several = |(_, rest)| shell::first_value(rest).is_some_and(|(_, has_more)| has_more);
             if self.format == Format::Shell || (is_export(text) && split(text).is_some_and(has_several)) {
-                self.statement = Statement::new(text);
+                self.statement = Statement::new(text, self.keeps_variables);
                 continue;
             }
             let (name, rest) = split(text).ok_or_else(|| lines.error(explain(text)))?;
-            let value = read_value(rest, lines, notes)?;
+            let value = read_value(rest, lines, self.keeps_variables)?;
             if !self.is_format_given {
-                self.check_other_readings(line, text, &value, notes)?;
+                self.check_other_readings(text, &value).map_err(|reason| BadLine::new(line, reason))?;
             }
             return Record::new(line, name.to_owned().into(), value.into()).map(Some);
         }
     }
 
     /// `value` has been read from the line `text`.
-    fn check_other_readings(
-        &self,
-        line: u64,
-        text: &str,
-        value: &str,
-        notes: &mut Notes,
-    ) -> Result<(), BadLine> {
+    fn check_other_readings(&self, text: &str, value: &str) -> Result<(), &'static str> {
         let (name, written) = text.trim_end_matches(LINE_BREAKS).split_once('=').unwrap_or_default();
         let is_quoted = written.trim_start().starts_with(['"', '\'']);
-        let mut doubt = |format: &'static str, how: &str, is_likely: bool| {
-            let reason = format!("{how}: give --format {format} or --format env");
-            if is_likely {
-                return Err(BadLine::new(line, reason));
-            }
-            notes.add(format, line, || format!("this is read as .env, but {reason}"));
-            Ok(())
-        };
-        let has_escape = !is_quoted && value.contains('\\');
-        if self.may_be_for_java && !is_quoted && (has_escape || value != written.trim_start()) {
-            doubt(
-                "properties",
-                "Java reads a backslash as an escape, and keeps the end of a line",
-                has_java_escape(value),
-            )?;
+        if self.may_be_for_docker && !is_quoted && without_comment(written) != written {
+            return Err("the # could begin a comment, or belong to the value: put the value in quotes, \
+                        or give --format env for a comment, or --format docker to keep the whole line");
         }
-        // Nobody writes quotes around a value for `docker run`, so they alone raise no doubt.
-        let may_be_meant = self.is_named_docker || !is_quoted;
-        if self.may_be_for_docker && may_be_meant && value != written && !name.contains([' ', '\t']) {
-            doubt(
-                "docker",
-                "`docker run --env-file` keeps quotes, comments and spaces",
-                self.is_named_docker,
-            )?;
+        // Quotes and spaces are rarely meant as a part of the value, so they raise a doubt only in a file for Docker.
+        if self.may_be_for_docker && self.is_named_docker && value != written && !name.contains([' ', '\t']) {
+            return Err(
+                "`docker run --env-file` keeps quotes and spaces: give --format docker or --format env",
+            );
+        }
+        let has_escape = !is_quoted && value.contains('\\');
+        if self.may_be_for_java && has_escape {
+            return Err("Java reads a backslash as an escape: give --format properties or --format env");
         }
         let differs = |(first, has_more)| has_more || ((has_escape || is_export(text)) && first != value);
         if shell::first_value(written).is_some_and(differs) && !name.ends_with([' ', '\t']) {
-            doubt("shell", "a shell reads another value", false)?;
+            return Err(
+                "a shell ends a value at a space, and has other escapes: give --format shell or --format env",
+            );
         }
         Ok(())
     }
@@ -130,17 +122,17 @@ fn is_export(line: &str) -> bool {
 }
 
 /// `text` follows the equals sign.
-fn read_value(text: &str, lines: &mut Lines<impl BufRead>, notes: &mut Notes) -> Result<String, BadLine> {
+fn read_value(text: &str, lines: &mut Lines<impl BufRead>, keeps_variables: bool) -> Result<String, BadLine> {
     match text.trim_start_matches([' ', '\t']).split_at_checked(1) {
-        Some(("'", rest)) => read_quoted('\'', rest, lines, notes),
+        Some(("'", rest)) => read_quoted('\'', rest, lines, keeps_variables),
         Some(("\"", rest)) if is_windows_path(rest) => {
             Err(lines.error("in double quotes, \\n, \\r and \\t are escapes: put this path in single quotes"))
         }
-        Some(("\"", rest)) => read_quoted('"', rest, lines, notes),
+        Some(("\"", rest)) => read_quoted('"', rest, lines, keeps_variables),
         _ => {
             let value = without_comment(text).trim_matches([' ', '\t', '\r', '\n']);
-            if value.split('$').skip(1).any(is_variable) {
-                notes.add_variable(lines.number);
+            if !keeps_variables && value.split('$').skip(1).any(is_variable) {
+                return Err(BadLine::of_variable(lines.number));
             }
             Ok(value.to_owned())
         }
@@ -182,7 +174,7 @@ fn read_quoted(
     quote: char,
     text: &str,
     lines: &mut Lines<impl BufRead>,
-    notes: &mut Notes,
+    keeps_variables: bool,
 ) -> Result<String, BadLine> {
     let (line, mut text, mut value) = (lines.number, text.to_owned(), String::new());
     while value.len() <= VALUE_BYTES_MAX_MAX {
@@ -196,8 +188,8 @@ fn read_quoted(
                 let reason = "text follows the closing quote: write a quote within double quotes as \\\" (see --format)";
                 return Err(BadLine::new(line, reason));
             }
-            if c == '$' && quote == '"' && is_variable(chars.as_str()) {
-                notes.add_variable(line);
+            if c == '$' && quote == '"' && !keeps_variables && is_variable(chars.as_str()) {
+                return Err(BadLine::of_variable(lines.number));
             }
             let escaped = chars.clone().next().filter(|_| c == '\\' && quote == '"').and_then(unescape);
             if escaped.is_some() {

@@ -1,8 +1,10 @@
 //! The flags that say how to read the input.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::num::NonZeroUsize;
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 use serde::Serialize;
@@ -59,6 +61,24 @@ pub enum Comments {
     Import,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Spaces {
+    Trim,
+    Keep,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Nulls {
+    Skip,
+    Empty,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Documents {
+    Only(NonZeroUsize),
+    All,
+}
+
 #[derive(Debug, Clone, Default, Args)]
 pub struct FormatArgs {
     /// Format of the input [default: detected]
@@ -79,6 +99,12 @@ pub struct FormatArgs {
     /// Import keys that have a time to live; they will never expire
     #[arg(long)]
     pub ignore_ttl: bool,
+    /// Store variables such as $NAME and ${NAME} as they are written
+    #[arg(long)]
+    pub keep_variables: bool,
+    /// The input is only a part, such as one page of etcd's keys or some lines of an export
+    #[arg(long)]
+    pub partial: bool,
     /// CSV: the character between columns [default: comma, semicolon or tab]
     #[arg(long, value_name = "CHAR", value_parser = parse_delimiter)]
     pub delimiter: Option<char>,
@@ -91,12 +117,18 @@ pub struct FormatArgs {
     /// CSV: what to do with lines that begin with #
     #[arg(long, value_enum, value_name = "ACTION")]
     pub comments: Option<Comments>,
+    /// CSV: what to do with spaces around a key or value that has no quotes [default: trim, if the header has such spaces]
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub spaces: Option<Spaces>,
     /// Read nested JSON, YAML or TOML, with the path of each value as its key, such as db/host
     #[arg(long, conflicts_with_all = ["nested_as_text", "with_names", "key_column", "value_column", "delimiter"])]
     pub flatten: bool,
-    /// With --flatten: read only this document of the input, counted from 1
-    #[arg(long, value_name = "N", requires = "flatten")]
-    pub document: Option<NonZeroUsize>,
+    /// With --flatten: read only this document of the input, counted from 1; all merges them
+    #[arg(long, value_name = "N|all", requires = "flatten", value_parser = parse_documents)]
+    pub document: Option<Documents>,
+    /// With --flatten: skip the names that have no value, or store them as empty
+    #[arg(long, value_enum, value_name = "ACTION", requires = "flatten")]
+    pub nulls: Option<Nulls>,
     /// JSON: store a value that is an object or an array as its JSON text
     #[arg(long)]
     pub nested_as_text: bool,
@@ -111,11 +143,26 @@ impl FormatArgs {
     }
 }
 
+/// An empty prefix is more likely an unset variable than the wish to overwrite keys in all folders.
+pub fn prefix_parser() -> impl TypedValueParser<Value = OsString> {
+    OsStringValueParser::new().try_map(|prefix| match prefix.is_empty() {
+        true => Err("it is empty: for no prefix, leave the flag out"),
+        false => Ok(prefix),
+    })
+}
+
 fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
     let find = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
     find(name)
         .or_else(|| find(&name.replace('-', "")))
         .ok_or("give a name such as windows-1252, windows-1251, macintosh, shift_jis, gbk or utf-16le")
+}
+
+fn parse_documents(text: &str) -> Result<Documents, &'static str> {
+    match text {
+        "all" => Ok(Documents::All),
+        _ => text.parse().map(Documents::Only).map_err(|_| "give a number from 1, or all"),
+    }
 }
 
 fn parse_delimiter(text: &str) -> Result<char, &'static str> {

@@ -3,14 +3,13 @@
 //! Invariant: no value replaces another one.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
 
-use vaultdb_kv::Key;
+use vaultdb_kv::{Key, Value};
 
 use super::env;
-use super::flags::{Format, FormatArgs};
+use super::flags::{Documents, Format, FormatArgs, Nulls};
 use super::json::is_json;
-use super::record::{quote, BadLine, Notes, Record};
+use super::record::{quote, BadLine, Record};
 use super::sample::Sample;
 use super::tree::{Content, Node};
 
@@ -33,15 +32,21 @@ pub fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
     })
 }
 
-/// Several documents are merged, unless one is `chosen`. In Spring's files, each later one holds only for its profile.
-pub fn flatten(
-    mut documents: Vec<Node>,
-    chosen: Option<NonZeroUsize>,
-    notes: &mut Notes,
-) -> Result<Vec<Record>, BadLine> {
+pub fn flatten(documents: Vec<Node>, args: &FormatArgs) -> Result<Vec<Record>, BadLine> {
+    let mut paths = Paths { records: BTreeMap::new(), key_bytes: 0, nulls: args.nulls };
+    for document in choose(documents, args.document)? {
+        if !matches!(document.content, Content::Map(_) | Content::List(_)) {
+            return Err(document.expected("names with values"));
+        }
+        paths.add(None, document)?;
+    }
+    Ok(paths.records.into_values().collect())
+}
+
+/// Documents are merged only on request: in Spring's files, each later one holds only for its profile.
+fn choose(mut documents: Vec<Node>, chosen: Option<Documents>) -> Result<Vec<Node>, BadLine> {
     let count = documents.len();
-    let advice = format!("the input has {count} documents: to read only one, give --document N");
-    if let Some(number) = chosen {
+    if let Some(Documents::Only(number)) = chosen {
         if number.get() > count {
             return Err(BadLine::everywhere(format!("there is no document {number}: the last is {count}")));
         }
@@ -49,31 +54,20 @@ pub fn flatten(
     }
     // An empty document has a number like any other, but nothing to merge.
     documents.retain(|document| !matches!(document.content, Content::Null));
-    let Some(second) = documents.get(1) else { return merge(documents, notes) };
-    notes.add("documents", second.line, || format!("this document is merged with the first; {advice}"));
-    merge(documents, notes).map_err(|error| error.with_advice(advice))
-}
-
-fn merge(documents: Vec<Node>, notes: &mut Notes) -> Result<Vec<Record>, BadLine> {
-    let mut paths = Paths { records: BTreeMap::new(), key_bytes: 0, notes };
-    for document in documents {
-        if !matches!(document.content, Content::Map(_) | Content::List(_)) {
-            // A no-break space after a colon makes a text of the whole document.
-            let error = document.expected("names with values");
-            return Err(paths.notes.of("space").into_iter().fold(error, BadLine::with_advice));
-        }
-        paths.add(None, document)?;
+    if let (Some(second), None) = (documents.get(1), chosen) {
+        let advice = "give --document N to read one, or --document all to merge them";
+        return Err(BadLine::new(second.line, format!("the input has {count} documents: {advice}")));
     }
-    Ok(paths.records.into_values().collect())
+    Ok(documents)
 }
 
-struct Paths<'n> {
+struct Paths {
     records: BTreeMap<Key, Record>,
     key_bytes: usize,
-    notes: &'n mut Notes,
+    nulls: Option<Nulls>,
 }
 
-impl Paths<'_> {
+impl Paths {
     fn add(&mut self, path: Option<&str>, node: Node) -> Result<(), BadLine> {
         let (own, line) = (path.unwrap_or_default(), node.line);
         self.key_bytes += own.len();
@@ -83,19 +77,26 @@ impl Paths<'_> {
         let members = match node.content {
             Content::Text(text) => return self.keep(Record::new(line, own.to_owned().into(), text.into())?),
             Content::Unsupported => return Err(node.expected(&format!("a value for {}", quote(own)))),
-            Content::Null => Vec::new(),
+            Content::Null => return self.add_null(line, own),
             Content::Map(members) => members,
             Content::List(items) => (0_usize..).map(|index| index.to_string()).zip(items).collect(),
         };
-        if members.is_empty() && path.is_some() {
-            self.notes.add("empty", line, || {
-                format!("names without a value, such as {}, are left out", quote(own))
-            });
-        }
         members.into_iter().try_for_each(|(name, member)| match path {
             Some(path) => self.add(Some(&format!("{path}/{name}")), member),
             None => self.add(Some(&name), member),
         })
+    }
+
+    /// A template leaves `password:` behind if its variable is unset.
+    fn add_null(&mut self, line: u64, path: &str) -> Result<(), BadLine> {
+        match self.nulls {
+            Some(Nulls::Skip) => Ok(()),
+            Some(Nulls::Empty) => self.keep(Record::new(line, path.to_owned().into(), Value::new())?),
+            None => {
+                let advice = "give --nulls skip to leave it out, or --nulls empty to store an empty value";
+                Err(BadLine::new(line, format!("{} has no value: {advice}", quote(path))))
+            }
+        }
     }
 
     fn keep(&mut self, record: Record) -> Result<(), BadLine> {

@@ -10,6 +10,7 @@ use vaultdb_etcd::EtcdRange;
 use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::{Key, KeyBounds, Value, Versioned};
 
+use super::flags::prefix_parser;
 use super::record::Record;
 use super::upload::{stopped_after, upload, Counts};
 use crate::commands::etcd_access::EtcdAccess;
@@ -32,7 +33,7 @@ pub struct EtcdArgs {
     #[arg(long, value_name = "URL")]
     pub from_etcd: Option<String>,
     /// etcd: copy only the keys that begin with this (see also --add-prefix)
-    #[arg(long)]
+    #[arg(long, value_parser = prefix_parser())]
     prefix: Option<OsString>,
     /// etcd: also copy keys that have a lease; they will never expire
     #[arg(long)]

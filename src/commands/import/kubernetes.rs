@@ -10,9 +10,10 @@ use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
 use vaultdb_kv::Value;
 
+use super::completeness::Completeness;
 use super::flags::{Format, FormatArgs};
 use super::json::is_json;
-use super::record::{quote, BadLine, Notes, Record};
+use super::record::{quote, BadLine, Record};
 use super::sample::Sample;
 use super::tree::{self, Content, Node};
 
@@ -20,19 +21,26 @@ pub fn read(
     input: impl Read,
     sample: &Sample,
     args: &FormatArgs,
-    notes: &mut Notes,
+    completeness: &Completeness,
 ) -> Result<Vec<Record>, BadLine> {
     let format = if is_json(sample) { Format::Json } else { Format::Yaml };
-    let documents = tree::read(input, format, sample.skipped, notes)?;
+    let documents = tree::read(input, format, sample.skipped)?;
     let mut objects = Objects { with_names: args.with_names, ..Objects::default() };
     for document in documents.iter().filter(|document| !matches!(document.content, Content::Null)) {
+        let next_page = document.get("metadata").and_then(|metadata| metadata.get("continue"));
+        if let Some(token) = next_page.filter(|token| token.text() != Some("")) {
+            completeness.refuse_part(token.line, "Kubernetes has more objects than this list holds")?;
+        }
         objects.add(document, None)?;
     }
     if let Some((line, kind)) = objects.other_kind {
         if objects.records.is_empty() {
             return Err(BadLine::new(line, format!("expected a ConfigMap or a Secret, not {kind}")));
         }
-        notes.add("kind", line, || format!("other kinds of objects, such as {kind}, are left out"));
+        if args.format.is_none() {
+            let advice = "give --format kubernetes to import only the ConfigMaps and Secrets";
+            return Err(BadLine::new(line, format!("the kind {kind} cannot be imported: {advice}")));
+        }
     }
     Ok(objects.records.into_values().collect())
 }

@@ -37,7 +37,7 @@ impl<R: BufRead> Lines<R> {
         })
     }
 
-    pub fn read_bytes(&mut self) -> Result<Option<Vec<u8>>, BadLine> {
+    fn read_bytes(&mut self) -> Result<Option<Vec<u8>>, BadLine> {
         self.number += 1;
         let mut line = Vec::new();
         match self.input.by_ref().take(LINE_BYTES_MAX as u64).read_until(self.terminator, &mut line) {

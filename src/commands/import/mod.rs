@@ -1,20 +1,27 @@
 //! `vaultdb import`, in bounded memory.
 //!
+//! Invariant: nothing is written if a line could be meant in two ways, or if the input shows that it is incomplete.
+//!
 //! 1. `records` recognizes the format in a `sample`, and reads it with `csv`, `json`, `env`, `shell`, `docker`,
-//!    `properties`, or as a `tree` for `kubernetes` and `flatten`. `foreign` names other files.
+//!    `properties`, or as a `tree` for `kubernetes` and `flatten`. `foreign` names other files, and `completeness` refuses a part.
 //! 2. `command` checks the whole input first, then reads it again in chunks. For that, `spool` copies a pipe.
 //! 3. `upload` writes a chunk. The next one begins when it is complete, so the last value of a key wins.
 //!
 //! With `--changed` or `--prune`, `update` holds the whole input instead, and writes the `difference` from the cluster.
+//! `error_response` keeps a failed download from pruning a folder.
 //! With `--from-etcd`, `from_etcd` reads the chunks from a running etcd instead.
 
 mod command;
+pub mod completeness;
 pub mod csv;
 mod decode;
 mod difference;
 mod docker;
+#[cfg(test)]
+mod doubt_tests;
 mod dry_run;
 pub mod env;
+mod error_response;
 mod expiry;
 pub mod flags;
 mod flatten;

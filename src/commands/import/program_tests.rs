@@ -22,14 +22,6 @@ fn assert_refused(cases: &[Case<'_>]) {
     }
 }
 
-/// An empty expectation means that there is no note.
-fn assert_noted(cases: &[Case<'_>]) {
-    for (input, args, expected) in cases {
-        let (.., notes) = read(input.as_bytes(), args).expect(input);
-        assert!(notes.contains(expected) && notes.is_empty() == expected.is_empty(), "{input}: {notes}");
-    }
-}
-
 #[test]
 fn properties_are_read_as_java_does() {
     let file = "app.properties";
@@ -45,9 +37,8 @@ fn properties_are_read_as_java_does() {
         ("peers[0]=x,y\npeers[1]=z,w\n", file, "peers[0]=x,y|peers[1]=z,w"),
         ("a: 1", "--format properties", "a=1"),
     ]);
-    let (pairs, _, notes) = read(b"a=K\xf6ln", file).expect("valid input");
-    assert_eq!((&*pairs, notes.contains("--encoding")), (r"a=K\xc3\xb6ln", true));
-    assert!(parse_with(b"a=K\xf6ln", "a.properties --encoding utf-8").contains("not UTF-8"));
+    assert!(parse_with(b"a=K\xf6ln", file).contains("--encoding"));
+    assert_eq!(parse_with(b"a=K\xf6ln", "a.properties --encoding iso-8859-1"), r"a=K\xc3\xb6ln");
     assert_refused(&[
         ("a=1\nb=C:\\users", file, "line 2: \\u needs four"),
         ("a=\\ud83d", file, "lacks its other half"),
@@ -62,7 +53,7 @@ fn docker_keeps_all_after_the_equals_sign() {
     let (text, pairs) = ("# why\n A=\"x\" # y \nB= $C\\", r#"A=\"x\" # y |B= $C\\"#);
     assert_pairs(&[(text, "--format docker", pairs), (text, "env.list", pairs)]);
     assert_refused(&[
-        ("A=1\nB=x # y", "docker.env", "--format docker or --format env"),
+        ("A=1\nB=\"x\"", "docker.env", "--format docker or --format env"),
         ("A=1\nHOME", "env.list", "line 2: expected KEY=value"),
         ("export A=1", "env.list", "no space"),
     ]);
@@ -74,33 +65,18 @@ fn assignments_are_read_as_a_shell_does() {
         ("export X=1 Y=2\nZ=a b", "prod.env", "X=1|Y=2|Z=a b"),
         ("export X='a b' \\\n  Y=\"c\nd\" # why", "", r"X=a b|Y=c\nd"),
         ("export X=1; export Y=2", "", "X=1|Y=2"),
-        ("export X=Server=db;Port=1\nDSN=host=db port=1", "", "X=Server=db;Port=1|DSN=host=db port=1"),
+        (
+            "export X=Server=db;Port=1\nDSN=host=db port=1",
+            "--format env",
+            "X=Server=db;Port=1|DSN=host=db port=1",
+        ),
         ("A=a\\ b'c'\"\\n\\$\"#d B=\nexport A B", "vars.sh", r"A=a bc\\n$#d|B="),
-        ("#!/bin/sh\nA=${B:-x y};C=1\\\n2", "", "A=${B:-x y}|C=12"),
+        ("#!/bin/sh\nA=${B:-x y};C=1\\\n2", "--keep-variables", "A=${B:-x y}|C=12"),
     ]);
     for command in ["A=1 make", "A=$(id)", "A=\"`id`\"", "A=1|cat", "set -a"] {
         assert_refused(&[(command, "--format shell", "line 1: expected NAME=value")]);
     }
     assert_refused(&[("A=1\nB='x\ny", "vars.sh", "line 2: a quote is not closed")]);
-}
-
-#[test]
-fn a_line_that_programs_read_differently_is_noted() {
-    assert_pairs(&[("A=x # why\nB=C:\\dir", ".env.docker", r"A=x|B=C:\\dir")]);
-    assert_noted(&[
-        ("A=x # why", ".env", "--format docker"),
-        ("A=x # why", "", "--format properties"),
-        ("A=\"x\"", ".env", ""),
-        ("A=1 B=2", ".env", "--format shell"),
-        ("A=a\\ b", ".env", "--format shell"),
-        ("export A=\"x\\ny\"", ".env", "--format shell"),
-        ("A=mysql://$NAME/app", ".env", "variables such as"),
-        ("export A=\"\\$1\n$NAME\"", ".env", "variables such as"),
-        ("A=~/x", "vars.sh", "variables such as"),
-        ("A=x # why\nB='$C'\nD=\"\\$E\"", "--format env", ""),
-        ("A=one two\nB=5$", "", ""),
-        ("export A='x' # why\nB=\"y\"", "", ""),
-    ]);
 }
 
 #[test]
@@ -113,12 +89,12 @@ fn config_maps_and_secrets_give_their_data() {
         format!(r#"{{"apiVersion":"v1","items":[{},{}],"kind":"ConfigMapList"}}"#, item("x"), item("y"));
     assert_pairs(&[
         (&one, "", r"a=x\ny\n|b=1.10|c=\xff"),
-        (&mixed, "all.yaml", "a=1|b=2"),
+        (&mixed, "--format kubernetes", "a=1|b=2"),
         (&list, "--with-names", "x/a=x|y/a=y"),
         ("apiVersion: v1\nitems:\n- data:\n    a: \"1\"\n  kind: ConfigMap\nkind: List\n", "", "a=1"),
         (r#"{"apiVersion":"v1","kind":"Secret"}"#, "", "apiVersion=v1|kind=Secret"),
     ]);
-    assert_noted(&[(&mixed, "", "line 2: other kinds of objects, such as \"Service\"")]);
+    assert_refused(&[(&mixed, "all.yaml", "line 2: the kind \"Service\" cannot be imported: give --format")]);
     let long = "x".repeat(100_000);
     let late_kind = format!(r#"{{"apiVersion":"v1","data":{{"a":"{long}"}},"kind":"ConfigMap"}}"#);
     assert!(parse(late_kind) == format!("a={long}"));
@@ -178,6 +154,7 @@ fn a_first_row_of_words_is_never_taken_silently() {
     for text in [
         "option,active\nsearch,false",
         "ayar,durum\narama,false",
+        "col1,col2\na,b",
         "设置,端口\nweb,80\ndb,5432\ndns,53",
         "Kaupunki;Maa (2024)\noslo;no\nbern;ch\nrom;it",
     ] {
@@ -185,16 +162,9 @@ fn a_first_row_of_words_is_never_taken_silently() {
     }
     assert_pairs(&[
         ("option,active\nsearch,false", "--header", "search=false"),
-        ("color,blue\nsize,10", "", "color=blue|size=10"),
-    ]);
-    assert_noted(&[
-        ("color,blue\nsize,10", "", "--header skips them"),
-        ("col1,col2\na,b", "", "--header skips them"),
-        ("path,value\na,1", "", "--no-header imports them"),
-        ("color,blue\nsize,10", "--no-header", ""),
-        ("color,blue", "", ""),
-        ("app/color,blue\napp/debug,true", "", ""),
-        ("key,value\na,1", "", ""),
+        ("color,blue", "", "color=blue"),
+        ("app/color,blue\napp/debug,true", "", "app/color=blue|app/debug=true"),
+        ("port,5432\nhost,pantry", "", "port=5432|host=pantry"),
     ]);
 }
 
@@ -209,7 +179,6 @@ fn nested_documents_are_flattened_with_their_values_as_written() {
         ("[[s]]\na = 0xff\nb = 1979-05-27 07:32:00Z", "--flatten", "s/0/a=0xff|s/0/b=1979-05-27 07:32:00Z"),
         ("x: &x {a: 1, b: 2}\ny:\n  b: 3\n  <<: *x", "--flatten", "x/a=1|x/b=2|y/a=1|y/b=3"),
     ]);
-    assert_noted(&[("a: 1\nb:\n  c: ~", "--flatten", "line 3: names without a value, such as \"b/c\"")]);
     assert_refused(&[
         ("a/b: 1\na:\n  b: 2", "--flatten", "line 3: \"a/b\" has another value in line 1"),
         ("a = 1\nb = two", "--flatten", "line 2: it is not valid TOML"),

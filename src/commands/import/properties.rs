@@ -3,24 +3,20 @@
 use std::io::BufRead;
 
 use super::lines::{Lines, BYTE_ORDER_MARK, LINE_BREAKS, LINE_BYTES_MAX};
-use super::record::{BadLine, Notes, Record};
+use super::record::{BadLine, Record};
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 const SEPARATORS: [char; 2] = ['=', ':'];
 
 pub struct Properties {
-    /// Java reads a file as ISO-8859-1 or as UTF-8, depending on the call.
-    pub may_be_latin1: bool,
+    /// Spring expands `${NAME}`, although `Properties.load` does not.
+    pub keeps_variables: bool,
 }
 
 impl Properties {
-    pub fn read(
-        &self,
-        lines: &mut Lines<impl BufRead>,
-        notes: &mut Notes,
-    ) -> Result<Option<Record>, BadLine> {
+    pub fn read(&self, lines: &mut Lines<impl BufRead>) -> Result<Option<Record>, BadLine> {
         let (mut entry, mut line) = (String::new(), 0);
-        while let Some(text) = self.read_line(lines, notes)? {
+        while let Some(text) = lines.read()? {
             let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_start_matches(BLANKS);
             let text = text.trim_end_matches(LINE_BREAKS);
             if text.contains(LINE_BREAKS) {
@@ -46,36 +42,12 @@ impl Properties {
             return Ok(None);
         }
         let (key, value) = split(&entry);
-        if value.contains("${") {
-            notes.add_variable(line);
+        if value.contains("${") && !self.keeps_variables {
+            return Err(BadLine::of_variable(line));
         }
         let decode = |text| unescape(text).map_err(|reason| BadLine::new(line, reason));
         Record::new(line, decode(key)?.into(), decode(value)?.into()).map(Some)
     }
-
-    fn read_line(
-        &self,
-        lines: &mut Lines<impl BufRead>,
-        notes: &mut Notes,
-    ) -> Result<Option<String>, BadLine> {
-        if !self.may_be_latin1 {
-            return lines.read();
-        }
-        let Some(bytes) = lines.read_bytes()? else { return Ok(None) };
-        Ok(Some(String::from_utf8(bytes).unwrap_or_else(|error| {
-            notes.add("encoding", lines.number, || {
-                "it is not UTF-8, and is read as ISO-8859-1 (see --encoding)".into()
-            });
-            error.as_bytes().iter().copied().map(char::from).collect()
-        })))
-    }
-}
-
-/// Whether `value` has an escape that Java writes, and that a path or a pattern rarely has.
-pub fn has_java_escape(value: &str) -> bool {
-    value.split('\\').skip(1).any(|rest| {
-        rest.starts_with(SEPARATORS) || rest.strip_prefix('u').is_some_and(|rest| code_unit(rest).is_some())
-    })
 }
 
 /// The key ends at the first separator or blank that is not escaped.

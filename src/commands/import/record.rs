@@ -58,6 +58,13 @@ impl BadLine {
         Self { reason: format!("{}; {advice}", self.reason), ..self }
     }
 
+    /// The program that the file was written for would expand a variable in this line.
+    pub fn of_variable(line: u64) -> Self {
+        let reason = "variables such as $NAME and ${NAME} are not expanded: write the value itself, \
+                      or give --keep-variables to store them as they are written";
+        Self::new(line, reason)
+    }
+
     pub fn everywhere(reason: impl Display) -> Self {
         Self { line: None, reason: reason.to_string() }
     }
@@ -72,7 +79,7 @@ impl Display for BadLine {
     }
 }
 
-/// What was left out or taken literally: the first case of each topic, so that the list stays short.
+/// What was left out because it is neither a key nor a value: the first case of each topic, so that the list stays short.
 #[derive(Debug, Default)]
 pub struct Notes(Vec<(&'static str, String)>);
 
@@ -81,16 +88,6 @@ impl Notes {
         if self.0.iter().all(|(known, _)| *known != topic) {
             self.0.push((topic, format!("line {line}: {}", text())));
         }
-    }
-
-    pub fn add_variable(&mut self, line: u64) {
-        self.add("variable", line, || {
-            "variables such as $NAME and ${NAME} are stored as they are written".into()
-        });
-    }
-
-    pub fn of(&self, topic: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| *known == topic).map(|(_, text)| text.as_str())
     }
 
     pub fn texts(&self) -> impl Iterator<Item = &str> {

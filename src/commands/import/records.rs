@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 
+use super::completeness::Completeness;
 use super::csv::{self, Csv};
 use super::decode::to_utf8;
 use super::env::{self, Env};
@@ -30,6 +31,7 @@ enum Reader<'a> {
 pub struct Records<'a> {
     reader: Reader<'a>,
     prefix: Vec<u8>,
+    completeness: Completeness,
     pub notes: Notes,
 }
 
@@ -49,10 +51,11 @@ impl<'a> Records<'a> {
             Some(given) => given,
             None => detect(&sample, args)?,
         };
+        let completeness = Completeness::new(args.partial);
         let reader = match format {
             _ if args.flatten => {
-                let documents = tree::read(text, format, sample.skipped, &mut notes)?;
-                Reader::Document(format, flatten::flatten(documents, args.document, &mut notes)?.into_iter())
+                let documents = tree::read(text, format, sample.skipped)?;
+                Reader::Document(format, flatten::flatten(documents, args)?.into_iter())
             }
             Format::Yaml | Format::Toml => {
                 return Err(BadLine::everywhere(format!("{format} needs --flatten")))
@@ -61,10 +64,10 @@ impl<'a> Records<'a> {
             Format::Env | Format::Shell => Reader::Env(Env::new(format, &sample, args), lines(text)),
             Format::Docker => Reader::Docker(lines(text)),
             Format::Properties => {
-                Reader::Properties(Properties { may_be_latin1: args.encoding.is_none() }, lines(text))
+                Reader::Properties(Properties { keeps_variables: args.keep_variables }, lines(text))
             }
             Format::Kubernetes => {
-                Reader::Document(format, kubernetes::read(text, &sample, args, &mut notes)?.into_iter())
+                Reader::Document(format, kubernetes::read(text, &sample, args, &completeness)?.into_iter())
             }
             Format::Vault => {
                 let (secret, skipped) = json::vault::secret(text, sample.skipped, args)?;
@@ -74,7 +77,7 @@ impl<'a> Records<'a> {
                 Reader::Json(Json::new(text, &sample, args))
             }
         };
-        Ok(Self { reader, prefix: Vec::new(), notes })
+        Ok(Self { reader, prefix: Vec::new(), completeness, notes })
     }
 
     /// Puts `prefix` before every key.
@@ -100,14 +103,17 @@ impl Iterator for Records<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let record = match &mut self.reader {
-            Reader::Csv(csv, lines) => csv.read(lines, &mut self.notes),
-            Reader::Env(env, lines) => env.read(lines, &mut self.notes),
+            Reader::Csv(csv, lines) => csv.read(lines, &mut self.completeness),
+            Reader::Env(env, lines) => env.read(lines, &mut self.completeness),
             Reader::Docker(lines) => docker::read(lines),
-            Reader::Properties(properties, lines) => properties.read(lines, &mut self.notes),
+            Reader::Properties(properties, lines) => properties.read(lines),
             Reader::Document(_, records) => Ok(records.next()),
-            Reader::Json(json) => json.read(&mut self.notes),
+            Reader::Json(json) => json.read(&mut self.completeness, &mut self.notes),
         };
-        Some(record.transpose()?.and_then(|record| record.with_prefix(&self.prefix)))
+        match record.transpose() {
+            Some(record) => Some(record.and_then(|record| record.with_prefix(&self.prefix))),
+            None => self.completeness.check().err().map(Err),
+        }
     }
 }
 

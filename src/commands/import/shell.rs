@@ -5,7 +5,7 @@ use std::io::{self, BufRead};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 
 use super::lines::{Lines, LINE_BREAKS};
-use super::record::{BadLine, Notes, Record};
+use super::record::{BadLine, Record};
 
 const BLANKS: [char; 2] = [' ', '\t'];
 const NO_ASSIGNMENT: &str = "expected NAME=value, since commands are not run: put a value with spaces or \
@@ -18,19 +18,16 @@ pub struct Statement {
     text: String,
     at: usize,
     is_export: bool,
+    keeps_variables: bool,
 }
 
 impl Statement {
-    pub fn new(line: &str) -> Self {
-        Self { text: line.trim_end_matches(LINE_BREAKS).to_owned(), ..Self::default() }
+    pub fn new(line: &str, keeps_variables: bool) -> Self {
+        Self { text: line.trim_end_matches(LINE_BREAKS).to_owned(), keeps_variables, ..Self::default() }
     }
 
     /// The next assignment. `None` at the end of the statement.
-    pub fn read(
-        &mut self,
-        lines: &mut Lines<impl BufRead>,
-        notes: &mut Notes,
-    ) -> Result<Option<Record>, BadLine> {
+    pub fn read(&mut self, lines: &mut Lines<impl BufRead>) -> Result<Option<Record>, BadLine> {
         loop {
             self.at = self.text.len() - self.rest().trim_start_matches(BLANKS).len();
             let (name, after) = split_name(self.rest());
@@ -43,7 +40,7 @@ impl Statement {
                 ("", _) => return Err(lines.error(NO_ASSIGNMENT)),
                 (_, Some('=')) => {
                     self.at += 1;
-                    return Record::new(line, name.into(), self.read_value(lines, notes)?.into()).map(Some);
+                    return Record::new(line, name.into(), self.read_value(lines)?.into()).map(Some);
                 }
                 // `export NAME` assigns nothing.
                 (_, None | Some(' ' | '\t' | ';')) if self.is_export || name == "export" => {
@@ -54,7 +51,7 @@ impl Statement {
         }
     }
 
-    fn read_value(&mut self, lines: &mut Lines<impl BufRead>, notes: &mut Notes) -> Result<String, BadLine> {
+    fn read_value(&mut self, lines: &mut Lines<impl BufRead>) -> Result<String, BadLine> {
         let (line, mut value, mut quote) = (lines.number, String::new(), None);
         // A blank does not end the value within `${NAME:-a b}`.
         let mut open_braces = 0_usize;
@@ -89,8 +86,8 @@ impl Statement {
                 _ => {
                     let is_home = c == '~' && quote.is_none() && (value.is_empty() || value.ends_with(':'));
                     let is_variable = |next: char| next.is_ascii_alphanumeric() || "_{$!?#@*-".contains(next);
-                    if is_home || (c == '$' && next.is_some_and(is_variable)) {
-                        notes.add_variable(line);
+                    if !self.keeps_variables && (is_home || (c == '$' && next.is_some_and(is_variable))) {
+                        return Err(BadLine::of_variable(line));
                     }
                     open_braces += usize::from((c, next) == ('$', Some('{')));
                     open_braces = open_braces.saturating_sub(usize::from(c == '}'));
@@ -112,15 +109,15 @@ impl Statement {
     }
 
     fn go_to(&mut self, line: &str) {
-        *self = Self { is_export: self.is_export, ..Self::new(line) };
+        *self = Self { is_export: self.is_export, ..Self::new(line, self.keeps_variables) };
     }
 }
 
 /// The value with which `text` begins for a shell, and whether another assignment follows. `None` if this line
 /// alone has no value.
 pub fn first_value(text: &str) -> Option<(String, bool)> {
-    let mut statement = Statement::new(text);
-    let value = statement.read_value(&mut Lines::new(io::empty(), b'\n', 0), &mut Notes::default()).ok()?;
+    let mut statement = Statement::new(text, true);
+    let value = statement.read_value(&mut Lines::new(io::empty(), b'\n', 0)).ok()?;
     // Without a blank, a semicolon is more likely data, as in `Server=db;Port=1`.
     let rest = statement.rest().trim_start_matches(';');
     let has_more = rest.starts_with(BLANKS)

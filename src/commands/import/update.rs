@@ -12,7 +12,8 @@ use vaultdb_kv::Key;
 
 use super::difference::{effects, sizes, Effect};
 use super::dry_run::DryRun;
-use super::record::{BadLine, Record};
+use super::error_response::is_error_name;
+use super::record::{quote, BadLine, Record};
 use super::upload::{upload, CHUNK_RECORDS_MAX};
 use crate::commands::batch::txn_of;
 use crate::commands::cluster::quota::forecast;
@@ -29,6 +30,8 @@ pub struct Update {
     pub records: Vec<Record>,
     pub pruned: Vec<Item>,
     prunes: bool,
+    /// How many keys with the pruned prefix the input has, too.
+    kept: usize,
 }
 
 impl Update {
@@ -43,7 +46,7 @@ impl Update {
             }
             records.insert(record.key.clone(), record);
         }
-        Ok(Self { records: records.into_values().collect(), pruned: Vec::new(), prunes: false })
+        Ok(Self { records: records.into_values().collect(), pruned: Vec::new(), prunes: false, kept: 0 })
     }
 
     /// Keys with a lease belong to running programs, so they stay.
@@ -58,6 +61,7 @@ impl Update {
         let mut listing = cluster.list_keys(prefix).await?;
         let mut bytes = 0;
         while let Some(mut items) = listing.next_page().await? {
+            self.kept += items.iter().filter(|item| is_in_input(&item.key)).count();
             items.retain(|item| item.lease.is_none() && !is_in_input(&item.key));
             bytes += items.iter().map(|item| HELD_BYTES_PER_KEY + item.key.len()).sum::<usize>();
             if bytes > HELD_BYTES_MAX {
@@ -66,6 +70,23 @@ impl Update {
             self.pruned.extend(items);
         }
         Ok(())
+    }
+
+    /// Settings may have a key such as `status`, too. So it raises a doubt only if most keys would be pruned.
+    pub fn doubt_of_error_response(&self, added_prefix: &[u8]) -> Option<String> {
+        let deleted = self.pruned.len();
+        if deleted <= self.kept {
+            return None;
+        }
+        self.records.iter().find_map(|record| {
+            let name = record.key.as_bytes().strip_prefix(added_prefix).filter(|name| is_error_name(name))?;
+            Some(format!(
+                "line {}: with {}, the input could be an error response, and --prune would delete {deleted} of {} keys",
+                record.line,
+                quote(name),
+                deleted + self.kept
+            ))
+        })
     }
 
     pub async fn dry_run(&self, cluster: &Cluster) -> Result<DryRun, RequestError> {

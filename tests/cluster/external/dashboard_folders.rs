@@ -5,7 +5,7 @@ use serde_json::{json, Value};
 use crate::external::dashboard_history::looks;
 use crate::external::dashboard_keys::{put, search, stored, wait_rows, LOSE_AN_ANSWER};
 use crate::support::browser::{self, Browser};
-use crate::support::commands::{client, fails, input, output_of};
+use crate::support::commands::{client, fails, input, output_of, without_marks};
 use crate::support::{Cluster, Plan, Request};
 
 const MARKUP: &str = "<img src=x onerror=window.hacked=1>";
@@ -74,7 +74,8 @@ fn folder_is_copied_and_exported(browser: &mut Browser, cluster: &Cluster) {
     browser.eval("URL.createObjectURL = (blob) => { window.exported = blob; return 'data:,'; }; HTMLAnchorElement.prototype.click = () => {}; 0");
     browser.activate("#folder-export");
     browser.wait_text("#key-result", "Exported as app.ndjson");
-    assert_eq!(browser.eval("window.exported.text()"), Value::from(output_of(cluster, "export app/") + "\n"));
+    let exported = without_marks(&output_of(cluster, "export app/")) + "\n";
+    assert_eq!(browser.eval("window.exported.text()"), Value::from(exported));
 }
 
 fn delete_takes_only_what_it_has_counted(browser: &mut Browser, cluster: &Cluster) {

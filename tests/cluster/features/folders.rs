@@ -213,7 +213,7 @@ fn an_import_writes_only_what_differs_and_prunes_only_its_folder() {
     let file = "n0: 0\nn1: 1\nnew: 2\n";
     let marks = "  \"app/n0\" = \"0\"\n~ \"app/n1\" = \"1\"\n- \"app/n2\"\n+ \"app/new\" = \"2\"\n";
     assert!(import(&cluster, &format!("{flags} --dry-run"), file).contains(marks));
-    for (flag, code) in [("--prune", 2), ("--prune=app", 2), ("--prune=", 2), ("--prune=app/", 1)] {
+    for (flag, code) in [("--prune", 2), ("--prune=app", 1), ("--prune=", 2), ("--prune=app/", 1)] {
         fails(client(&cluster, &["import", "--flatten", flag]).stdin(input(file)), code, &["--prune"]);
     }
     assert_eq!(revision(), before);

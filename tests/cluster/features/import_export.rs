@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use serde_json::{json, Value};
 
-use crate::support::commands::{client, fails, input, succeeds};
+use crate::support::commands::{client, fails, input, output_of, succeeds, without_marks};
 use crate::support::page::{can_walk, page, walk};
 use crate::support::{Cluster, Plan, Request};
 
@@ -51,7 +51,7 @@ fn export_piped_to_import_copies_every_byte() {
     assert!(export.wait().unwrap().success());
     assert_eq!(String::from_utf8(printed).unwrap(), format!("imported {} keys\n", KEYS + odd.len()));
     assert!(pairs(&source) == pairs(&target));
-    assert!(succeeds(&mut client(&target, &["export"])) == stream(&target).as_bytes());
+    assert!(without_marks(&output_of(&target, "export")) == stream(&target).trim_end());
     let listed: Value =
         serde_json::from_slice(&succeeds(&mut client(&target, &["ls", "key/", "--output=json"]))).unwrap();
     assert_eq!(listed["items"].as_array().unwrap().len(), KEYS);
@@ -105,6 +105,70 @@ fn an_export_outlasts_a_restart_but_one_that_is_cut_off_fails_and_so_does_its_im
         fs::write(&file, &exported).unwrap();
         fails(client(&cluster, &["import"]).arg(&file), 1, &[reason, "Nothing was imported"]);
         fails(client(&cluster, &["import"]).stdin(input(exported)), 1, &[reason]);
+    }
+}
+
+#[test]
+fn a_stopped_export_prunes_nothing_and_a_whole_one_does() {
+    let cluster = Cluster::start(1);
+    succeeds(client(&cluster, &["import"]).stdin(input(rows("1"))));
+    for format in ["ndjson", "csv", "env", "json"] {
+        let export = ["export", "key/", "--format", format];
+        let prune = |text: &[u8]| {
+            let mut command = client(&cluster, &["import", "--prune=key/"]);
+            command.stdin(input(text));
+            command
+        };
+        let whole = client(&cluster, &export).output().unwrap().stdout;
+        let mut running = spawn(&cluster, &export);
+        let mut stopped = vec![0; 1_000];
+        running.stdout.as_mut().unwrap().read_exact(&mut stopped).unwrap();
+        running.kill().unwrap();
+        stopped.extend(running.wait_with_output().unwrap().stdout);
+        let whole_lines = &stopped[..=stopped.iter().rposition(|byte| *byte == b'\n').unwrap()];
+        cluster.must_put(0, "key/new", "1");
+        for part in [&stopped[..], whole_lines] {
+            fails(&mut prune(part), 1, &["Nothing was imported"]);
+        }
+        fails(&mut prune(b""), 1, &["no key"]);
+        fails(prune(whole_lines).arg("--partial"), 2, &["--prune"]);
+        assert_eq!(pairs(&cluster).len(), KEYS + 1, "{format}");
+        succeeds(&mut prune(&whole));
+        assert_eq!(pairs(&cluster).len(), KEYS, "{format}");
+    }
+}
+
+#[test]
+fn an_error_response_or_a_doubtful_prefix_prunes_only_on_request() {
+    let cluster = Cluster::start(1);
+    let import = |flags: &str, text: &str| {
+        let mut command = client(&cluster, &["import"]);
+        command.args(flags.split(' ')).stdin(input(text));
+        command
+    };
+    succeeds(&mut import("-", "app/a=1\napp/b=2\napple/c=3"));
+    let before = stream(&cluster);
+    for (flags, text, code, flag) in [
+        ("--add-prefix app/ --prune", r#"{"error":"permission denied","code":7}"#, 1, "--yes"),
+        ("--add-prefix app/ --prune --flatten", r#"{"errors":["permission denied"]}"#, 1, "--yes"),
+        ("--prune --all --flatten", "404: Not Found", 1, "--yes"),
+        ("--add-prefix app --prune", "a=1", 1, "--yes"),
+        ("--prune=app", "app/a=1", 1, "--yes"),
+        ("--prune --yes", "app/a=1", 2, "--all"),
+        ("--prune=", "app/a=1", 2, "--all"),
+        ("--prune=app/ --all", "app/a=1", 2, "not both"),
+        ("--add-prefix=", "a=1", 2, "it is empty"),
+    ] {
+        fails(&mut import(flags, text), code, &[flag]);
+    }
+    assert_eq!(stream(&cluster), before);
+    for (flags, text, keys) in [
+        ("--add-prefix app/ --prune", "a=1\nstatus=open", "app/a\napp/status\napple/c"),
+        ("--prune=app --yes", "app/a=1", "app/a"),
+        ("--prune --all", "b=2", "b"),
+    ] {
+        succeeds(&mut import(flags, text));
+        assert_eq!(output_of(&cluster, "ls"), keys);
     }
 }
 

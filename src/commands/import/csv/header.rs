@@ -42,6 +42,12 @@ pub fn are_names(first: &str, second: &str) -> bool {
     )
 }
 
+/// Like [`are_names`], for a row that is not the first. In lower case, most names of columns are also likely as data.
+pub fn are_likely_names(first: &str, second: &str) -> bool {
+    let is_plain_name = || ["key", "name", "value"].iter().any(|name| is(first, name));
+    are_names(first, second) && (first.starts_with(char::is_uppercase) || is_plain_name())
+}
+
 /// Compares names, without regard to case and padding.
 pub fn is(cell: &str, name: &str) -> bool {
     cell.trim().trim_matches('"').to_lowercase() == name.trim().to_lowercase()

@@ -5,7 +5,7 @@ use std::iter::from_fn;
 use super::first_row::check_is_data;
 use super::header::{self, classify, Name};
 use super::rows::{declared_delimiter, Dialect, Row};
-use crate::commands::import::flags::{Comments, Format, FormatArgs};
+use crate::commands::import::flags::{Comments, Format, FormatArgs, Spaces};
 use crate::commands::import::record::{quote, BadLine, Notes};
 use crate::commands::import::sample::Sample;
 
@@ -44,10 +44,12 @@ impl Layout {
         let Some(first) = rows(sample, dialect).next() else { return Ok(layout) };
         let Some(header) = header.or_else(|| rows(sample, dialect).next().filter(|_| args.header)) else {
             layout.choose_columns(&first, false, args)?;
-            if !args.no_header {
-                let (later, has_more_columns) =
-                    (rows(sample, dialect).skip(1), args.has_columns() && first.width() > 2);
-                check_is_data(&first, later, [layout.key, layout.value], has_more_columns, notes)?;
+            // The reader refuses a later header. With the advice --header for the first row, that one would become a key.
+            let mut later = rows(sample, dialect).skip(1);
+            if !args.no_header && !later.any(|row| layout.is_named_by(&row)) {
+                let has_later_rows = rows(sample, dialect).nth(1).is_some();
+                let has_more_columns = args.has_columns() && first.width() > 2;
+                check_is_data(&first, has_later_rows, [layout.key, layout.value], has_more_columns)?;
             }
             return Ok(layout);
         };
@@ -56,20 +58,15 @@ impl Layout {
                 format!("the text above the header in line {} is left out", header.line)
             });
         }
-        dialect.is_padded = header.cells.get(1).is_some_and(|cell| cell.starts_with(' '));
+        dialect.is_padded |=
+            args.spaces.is_none() && header.cells.get(1).is_some_and(|cell| cell.starts_with(' '));
         layout.choose_columns(&header, true, args)?;
-        let [key, value] =
-            [layout.key, layout.value].map(|at| header.cells.get(at).map_or("", String::as_str));
-        let is_certain = args.header || args.has_columns() || dialect.is_markdown || layout.width > 2;
-        if !(is_certain || (header::is(key, "key") && header::is(value, "value"))) {
-            notes.add("header", header.line, || {
-                let names = format!("{} and {}", quote(key), quote(value));
-                format!(
-                    "{names} are read as names of columns (--no-header imports them, --header confirms it)"
-                )
-            });
-        }
         Ok(Self { dialect, header: Some(header), ..layout })
+    }
+
+    fn is_named_by(&self, row: &Row) -> bool {
+        let cells = row.cells.get(self.key).zip(row.cells.get(self.value));
+        cells.is_some_and(|(key, value)| header::are_likely_names(key, value))
     }
 
     fn choose_columns(&mut self, row: &Row, is_header: bool, args: &FormatArgs) -> Result<(), BadLine> {
@@ -119,7 +116,7 @@ pub fn fits(sample: &Sample, args: &FormatArgs) -> bool {
 fn dialect(delimiter: char, args: &FormatArgs) -> Dialect {
     Dialect {
         delimiter,
-        is_padded: false,
+        is_padded: args.spaces == Some(Spaces::Trim),
         skips_comments: args.comments == Some(Comments::Skip),
         is_markdown: false,
     }

@@ -4,9 +4,10 @@ use std::io::BufRead;
 use std::mem::take;
 
 use super::formula::{unescape, ESCAPED_COLUMN};
-use super::header::{self, are_names};
+use super::header::{self, are_likely_names, are_names};
 use super::layout::Layout;
 use super::rows::Row;
+use crate::commands::import::completeness::{Completeness, EXPORT_END};
 use crate::commands::import::expiry::{self, is_expiry};
 use crate::commands::import::flags::{Format, FormatArgs};
 use crate::commands::import::lines::Lines;
@@ -19,17 +20,23 @@ pub struct Csv {
     /// Columns that must not be left out if they are set, with their names.
     expiries: Vec<(usize, String)>,
     escaped: Option<usize>,
+    /// The column that marks the last row of an export.
+    export_end: Option<usize>,
+    has_rows: bool,
 }
 
 impl Csv {
     pub fn new(sample: &Sample, args: &FormatArgs, notes: &mut Notes) -> Result<Self, BadLine> {
         let layout = Layout::detect(sample, args, notes)?;
         let (mut expiries, mut escaped) = (Vec::new(), None);
+        let mut export_end = None;
         if let Some(Row { line, cells, .. }) = &layout.header {
             let (key, value) = (layout.key, layout.value);
             for (at, name) in cells.iter().enumerate().filter(|(at, _)| ![key, value].contains(at)) {
                 if header::is(name, ESCAPED_COLUMN) {
                     escaped = Some(at);
+                } else if header::is(name, EXPORT_END) {
+                    export_end = Some(at);
                 } else if (is_expiry(name) || header::is(name, "lease")) && !args.ignore_ttl {
                     expiries.push((at, name.clone()));
                 } else if !name.trim().is_empty() {
@@ -38,7 +45,7 @@ impl Csv {
                 }
             }
         }
-        Ok(Self { layout, args: args.clone(), expiries, escaped })
+        Ok(Self { layout, args: args.clone(), expiries, escaped, export_end, has_rows: false })
     }
 
     pub fn format(&self) -> Format {
@@ -49,9 +56,9 @@ impl Csv {
     }
 
     pub fn read(
-        &self,
+        &mut self,
         lines: &mut Lines<impl BufRead>,
-        notes: &mut Notes,
+        completeness: &mut Completeness,
     ) -> Result<Option<Record>, BadLine> {
         let header_line = self.layout.header.as_ref().map_or(0, |header| header.line);
         while let Some(mut row) = self.layout.dialect.read(lines)? {
@@ -59,8 +66,19 @@ impl Csv {
             if row.line <= header_line || (is_underline && self.layout.dialect.delimiter == '|') {
                 continue;
             }
-            self.check_comment(&row, notes)?;
+            self.check_comment(&row)?;
             self.check_cells(&row).map_err(|reason| BadLine::new(row.line, reason))?;
+            self.check_spaces(&row)?;
+            if let Some(at) = self.export_end {
+                // An export of no keys has no row that could mark its end.
+                if !self.has_rows {
+                    completeness.start_export(header_line)?;
+                }
+                if row.cells.get(at).is_some_and(|mark| !mark.trim().is_empty()) {
+                    completeness.end_export();
+                }
+            }
+            self.has_rows = true;
             for (at, name) in &self.expiries {
                 expiry::refuse_if_set(row.line, name, row.cells.get(*at).map_or("", String::as_str))?;
             }
@@ -79,29 +97,34 @@ impl Csv {
         Ok(None)
     }
 
-    fn check_comment(&self, row: &Row, notes: &mut Notes) -> Result<(), BadLine> {
+    fn check_comment(&self, row: &Row) -> Result<(), BadLine> {
         if !row.has_hash || self.args.comments.is_some() {
             return Ok(());
         }
-        let first = &row.cells[0];
-        if first.contains(' ') || first.trim_matches('#').is_empty() {
-            let reason = "this could be a comment or a key: give --comments skip or --comments import";
-            return Err(BadLine::new(row.line, reason));
-        }
-        notes.add("comment", row.line, || {
-            format!("{} is read as data (--comments skip leaves it out)", quote(first))
-        });
-        Ok(())
+        Err(BadLine::new(
+            row.line,
+            "this could be a comment or a key: give --comments skip or --comments import",
+        ))
     }
 
-    /// As below a title of two cells, or in joined files. In lower case, most names of columns are also likely as data.
+    /// RFC 4180 counts such spaces as data, but people type them to align the columns.
+    fn check_spaces(&self, row: &Row) -> Result<(), BadLine> {
+        let is_spaced = row.spaced.contains(&self.layout.key) || row.spaced.contains(&self.layout.value);
+        if !is_spaced || self.args.spaces.is_some() {
+            return Ok(());
+        }
+        let reason =
+            "the spaces around this key or value could belong to it: give --spaces trim or --spaces keep";
+        Err(BadLine::new(row.line, reason))
+    }
+
+    /// As below a title of two cells, or in joined files.
     fn is_late_header(&self, key: &str, value: &str) -> bool {
         if self.args.header || self.args.no_header || !are_names(key, value) {
             return false;
         }
         let first_name = self.layout.header.as_ref().and_then(|header| header.cells.get(self.layout.key));
-        let mut names = first_name.map(String::as_str).into_iter().chain(["key", "name", "value"]);
-        key.starts_with(char::is_uppercase) || names.any(|name| header::is(key, name))
+        are_likely_names(key, value) || first_name.is_some_and(|name| header::is(key, name))
     }
 
     fn check_cells(&self, row: &Row) -> Result<(), String> {

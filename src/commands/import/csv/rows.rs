@@ -16,6 +16,8 @@ pub struct Row {
     pub cells: Vec<String>,
     /// It begins with `#` outside of quotes.
     pub has_hash: bool,
+    /// The columns whose cells have no quotes, and begin or end with a space.
+    pub spaced: Vec<usize>,
 }
 
 impl Row {
@@ -53,8 +55,9 @@ impl Dialect {
             if text.trim().is_empty() || is_comment || is_directive {
                 continue;
             }
-            let cells = if self.is_markdown { split_markdown(&text) } else { self.split(text, lines)? };
-            let row = Row { line, cells, has_hash };
+            let (cells, spaced) =
+                if self.is_markdown { (split_markdown(&text), Vec::new()) } else { self.split(text, lines)? };
+            let row = Row { line, cells, has_hash, spaced };
             if row.width() > 0 {
                 return Ok(Some(row));
             }
@@ -62,10 +65,15 @@ impl Dialect {
         Ok(None)
     }
 
-    /// The cells of the row that begins with `text`.
-    fn split(self, mut text: String, lines: &mut Lines<impl BufRead>) -> Result<Vec<String>, BadLine> {
+    /// The cells of the row that begins with `text`, and its [`Row::spaced`].
+    fn split(
+        self,
+        mut text: String,
+        lines: &mut Lines<impl BufRead>,
+    ) -> Result<(Vec<String>, Vec<usize>), BadLine> {
         let padding: &[char] = if self.is_padded { &[' '] } else { &[] };
         let (mut cells, mut at, mut bytes) = (Vec::new(), 0, 0);
+        let mut spaced = Vec::new();
         while cells.len() < COLUMNS_MAX && bytes < LINE_BYTES_MAX {
             let mut quoted = None;
             if let Some(rest) = text[at..].trim_start_matches(padding).strip_prefix('"') {
@@ -79,11 +87,14 @@ impl Dialect {
             if quoted.is_some() && !bare.trim().is_empty() {
                 return Err(lines.error("text follows a closing quote: write a quote inside quotes as \"\""));
             }
+            if quoted.is_none() && !self.is_padded && bare.trim_matches(' ') != bare {
+                spaced.push(cells.len());
+            }
             let cell = quoted.unwrap_or_else(|| bare.trim_matches(padding).to_owned());
             bytes += cell.len();
             cells.push(cell);
             if is_last {
-                return Ok(cells);
+                return Ok((cells, spaced));
             }
             at += bare.len() + self.delimiter.len_utf8();
         }

@@ -8,6 +8,7 @@ use vaultdb_client::decode_field;
 use vaultdb_kv::Value;
 
 use super::scanner::{Scalar, Scanner};
+use crate::commands::import::completeness::{Completeness, EXPORT_END, EXPORT_START};
 use crate::commands::import::expiry::{self, is_expiry};
 use crate::commands::import::flags::{Format, FormatArgs};
 use crate::commands::import::record::{quote, BadLine, Notes, Record};
@@ -16,7 +17,7 @@ pub const EXPECTED: &str = r#"each record must be an object such as {"key":"a","
 
 #[derive(Default)]
 pub struct Fields {
-    line: u64,
+    pub line: u64,
     key: Option<Scalar>,
     /// The key, if there is no other.
     name: Option<Scalar>,
@@ -26,6 +27,10 @@ pub struct Fields {
     /// The last line of an export that failed has it.
     error: Option<Scalar>,
     is_leased: bool,
+    /// `None` if no field says whether `value` is in Base64.
+    is_encoded: Option<bool>,
+    starts_export: bool,
+    ends_export: bool,
     /// The system whose fields it has.
     origin: Option<Format>,
 }
@@ -62,34 +67,61 @@ impl Fields {
             "value" if args.value_column.is_none() => &mut self.value,
             "value_base64" if args.value_column.is_none() => &mut self.value_base64,
             "error" => &mut self.error,
-            other => {
-                match other {
-                    "mod_revision" | "create_revision" => self.origin = Some(Format::Etcd),
-                    "flags" if value.text().parse::<u64>().is_ok() => {
-                        self.origin = Some(Format::Consul);
-                        if value.text() != "0" {
-                            notes.add("flags", self.line, || "the flags of keys are left out".into());
-                        }
-                    }
-                    "lease" => self.is_leased |= expiry::is_set(value.text()),
-                    "session" if self.origin == Some(Format::Consul) => {
-                        self.is_leased |= expiry::is_set(value.text())
-                    }
-                    "revision" | "created" | "version" | "lockindex" | "createindex" | "modifyindex" => {}
-                    _ if is_expiry(name) && !args.ignore_ttl => {
-                        expiry::refuse_if_set(self.line, name, value.text())?
-                    }
-                    _ => notes.add("field", self.line, || {
-                        format!("further fields, such as {}, are left out", quote(name))
-                    }),
-                }
-                return Ok(());
-            }
+            _ => return self.add_other(name, value.text(), args, notes),
         };
         match slot.replace(value) {
             Some(_) => Err(BadLine::new(self.line, format!("the field {} appears twice", quote(name)))),
             None => Ok(()),
         }
+    }
+
+    /// For a field that is neither the key nor the value.
+    fn add_other(
+        &mut self,
+        name: &str,
+        value: &str,
+        args: &FormatArgs,
+        notes: &mut Notes,
+    ) -> Result<(), BadLine> {
+        match name.to_ascii_lowercase().as_str() {
+            "mod_revision" | "create_revision" => self.origin = Some(Format::Etcd),
+            "flags" if value.parse::<u64>().is_ok() => {
+                self.origin = Some(Format::Consul);
+                if value != "0" && args.format.is_none() {
+                    let reason = "keys have no flags here: give --format consul to import Consul's values without them";
+                    return Err(BadLine::new(self.line, reason));
+                }
+            }
+            "lease" => self.is_leased |= expiry::is_set(value),
+            "session" if self.origin == Some(Format::Consul) => self.is_leased |= expiry::is_set(value),
+            "base64" => self.is_encoded = Some(value == "true"),
+            "encoding" if value.eq_ignore_ascii_case("base64") => self.is_encoded = Some(true),
+            // VaultDB writes this field, and has Base64 only in `value_base64`.
+            "revision" => self.is_encoded = self.is_encoded.or(Some(false)),
+            EXPORT_START => self.starts_export = true,
+            EXPORT_END => self.ends_export = true,
+            "created" | "version" | "lockindex" | "createindex" | "modifyindex" => {}
+            _ if is_expiry(name) && !args.ignore_ttl => expiry::refuse_if_set(self.line, name, value)?,
+            _ => notes
+                .add("field", self.line, || format!("further fields, such as {}, are left out", quote(name))),
+        }
+        Ok(())
+    }
+
+    pub fn report_marks(&self, completeness: &mut Completeness) -> Result<(), BadLine> {
+        if self.starts_export {
+            completeness.start_export(self.line)?;
+        }
+        if self.ends_export {
+            completeness.end_export();
+        }
+        Ok(())
+    }
+
+    /// The value, if it is text and the record does not show whether it is in Base64.
+    pub fn undeclared_text(&self) -> Option<&str> {
+        let Some(Scalar::Text(text)) = &self.value else { return None };
+        (self.is_encoded.is_none() && self.key_base64.is_none()).then_some(text)
     }
 
     /// The system that wrote this record in Base64, if its fields show one.
@@ -117,7 +149,10 @@ impl Fields {
             let text = present(field).map(|field| into_text(name, field, args)).transpose()?;
             match (text, present(base64)) {
                 (Some(text), None) if is_encoded => STANDARD.decode(text).map(|bytes| Some(bytes.into())).map_err(|_| {
-                    format!("\"{name}\" is not base64, as it is in {format}: --format ndjson imports it as it is")
+                    match self.is_encoded {
+                        Some(true) => format!("\"{name}\" is not base64, although the record says so"),
+                        _ => format!("\"{name}\" is not base64, as it is in {format}: --format ndjson imports it as it is"),
+                    }
                 }),
                 (text, base64) => decode_field(name, text, base64.map(|field| field.text().to_owned())),
             }
@@ -129,9 +164,10 @@ impl Fields {
         let is_foreign = matches!(format, Format::Etcd | Format::Consul);
         let key = bytes("key", key, self.key_base64, format == Format::Etcd)?;
         let key = key.ok_or_else(|| missing("key", &args.key_column))?;
+        let is_encoded = is_foreign || self.is_encoded == Some(true);
         // Both leave an empty value out.
         let value =
-            bytes("value", self.value, self.value_base64, is_foreign)?.or(is_foreign.then(Value::new));
+            bytes("value", self.value, self.value_base64, is_encoded)?.or(is_foreign.then(Value::new));
         Ok((key, value.ok_or_else(|| missing("value", &args.value_column))?))
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! 1. `shape` tells these apart in the sample.
 //! 2. `reader` walks through the input with `scanner`, which holds one value at a time.
-//! 3. `fields` makes a record of an object, and decodes the Base64 of etcd and Consul.
+//! 3. `fields` makes a record of an object, and decodes the Base64 of etcd and Consul. `encoded` notices that of other records.
 //! 4. `vault` unwraps the object of keys in an answer of Vault.
 
+mod encoded;
 mod fields;
 mod reader;
 mod scanner;

@@ -2,9 +2,11 @@
 
 use std::io::BufRead;
 
+use super::encoded::Base64Signs;
 use super::fields::{into_text, Fields};
 use super::scanner::Scanner;
 use super::shape::Shape;
+use crate::commands::import::completeness::Completeness;
 use crate::commands::import::flags::{Format, FormatArgs};
 use crate::commands::import::record::{BadLine, Notes, Record};
 use crate::commands::import::sample::Sample;
@@ -29,6 +31,7 @@ pub struct Json<R> {
     has_values: Option<bool>,
     /// Whether an object of keys has the names `key` and `value`.
     has_record_names: [bool; 2],
+    base64_signs: Base64Signs,
 }
 
 impl<R: BufRead> Json<R> {
@@ -51,6 +54,7 @@ impl<R: BufRead> Json<R> {
             format: args.format.or((shape == Shape::EtcdAnswer).then_some(Format::Etcd)),
             has_values: None,
             has_record_names: [false; 2],
+            base64_signs: Base64Signs::default(),
         }
     }
 
@@ -58,16 +62,24 @@ impl<R: BufRead> Json<R> {
         self.format.unwrap_or(if self.shape == Shape::Lines { Format::Ndjson } else { Format::Json })
     }
 
-    pub fn read(&mut self, notes: &mut Notes) -> Result<Option<Record>, BadLine> {
+    pub fn read(
+        &mut self,
+        completeness: &mut Completeness,
+        notes: &mut Notes,
+    ) -> Result<Option<Record>, BadLine> {
         loop {
             self.place = match self.place {
                 Place::Outside | Place::AfterObject if self.scanner.peek()?.is_none() => return self.end(),
-                Place::Outside if self.shape == Shape::Lines => return self.read_record(notes).map(Some),
+                Place::Outside if self.shape == Shape::Lines => {
+                    return self.read_record(completeness, notes).map(Some)
+                }
                 Place::Outside => self.enter()?,
-                Place::InArray if self.scanner.has_more(b']')? => return self.read_record(notes).map(Some),
+                Place::InArray if self.scanner.has_more(b']')? => {
+                    return self.read_record(completeness, notes).map(Some)
+                }
                 Place::InArray if self.shape == Shape::EtcdAnswer => Place::InAnswer,
                 Place::InArray => Place::Outside,
-                Place::InAnswer => self.read_part_of_answer(notes)?,
+                Place::InAnswer => self.read_part_of_answer(completeness)?,
                 Place::InObject => match self.scanner.name()? {
                     Some(name) => return self.read_member(name).map(Some),
                     None => Place::AfterObject,
@@ -90,18 +102,18 @@ impl<R: BufRead> Json<R> {
         self.scanner.open(bracket, expected).map(|()| place)
     }
 
-    fn read_part_of_answer(&mut self, notes: &mut Notes) -> Result<Place, BadLine> {
+    fn read_part_of_answer(&mut self, completeness: &Completeness) -> Result<Place, BadLine> {
         let Some(name) = self.scanner.name()? else { return Ok(Place::Outside) };
         if name == "kvs" {
             return self.scanner.open(b'[', "\"kvs\" must be an array").map(|()| Place::InArray);
         }
         if self.scanner.value()?.text() == "true" && name == "more" {
-            notes.add("more", self.scanner.line, || "etcd has more keys than this response holds".into());
+            completeness.refuse_part(self.scanner.line, "etcd has more keys than this response holds")?;
         }
         Ok(Place::InAnswer)
     }
 
-    fn read_record(&mut self, notes: &mut Notes) -> Result<Record, BadLine> {
+    fn read_record(&mut self, completeness: &mut Completeness, notes: &mut Notes) -> Result<Record, BadLine> {
         let fields = Fields::read(&mut self.scanner, &self.args, notes)?;
         match (self.has_values, fields.origin()) {
             (None, origin) => self.format = self.format.or(origin),
@@ -113,6 +125,10 @@ impl<R: BufRead> Json<R> {
             _ => {}
         }
         self.has_values = Some(self.has_values == Some(true) || fields.has_value());
+        fields.report_marks(completeness)?;
+        if self.format.is_none() {
+            self.base64_signs.add(fields.line, fields.undeclared_text());
+        }
         fields.into_record(self.format(), &self.args)
     }
 
@@ -137,6 +153,6 @@ impl<R: BufRead> Json<R> {
                 "no key has a value, as with `etcdctl get --keys-only`: --format etcd imports them as empty";
             return Err(BadLine::everywhere(reason));
         }
-        Ok(None)
+        self.base64_signs.check().map(|()| None)
     }
 }

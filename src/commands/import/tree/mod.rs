@@ -11,13 +11,13 @@ pub use yaml::from_yaml;
 
 use super::flags::Format;
 use super::lines::NOT_UTF8;
-use super::record::{BadLine, Notes};
+use super::record::BadLine;
 
 /// Kubernetes allows 1 MiB for one object.
 const INPUT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Returns the documents that are not empty. `skipped` is the number of lines before the input.
-pub fn read(input: impl Read, format: Format, skipped: u64, notes: &mut Notes) -> Result<Vec<Node>, BadLine> {
+pub fn read(input: impl Read, format: Format, skipped: u64) -> Result<Vec<Node>, BadLine> {
     let mut bytes = Vec::new();
     input.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(BadLine::everywhere)?;
     if bytes.len() > INPUT_BYTES_MAX {
@@ -25,10 +25,7 @@ pub fn read(input: impl Read, format: Format, skipped: u64, notes: &mut Notes) -
     }
     let text = String::from_utf8(bytes).map_err(|_| BadLine::everywhere(NOT_UTF8))?;
     Ok(match format {
-        Format::Yaml => {
-            yaml::note_false_space(&text, skipped, notes);
-            from_yaml(&text, skipped)?
-        }
+        Format::Yaml => from_yaml(&text, skipped)?,
         Format::Toml => vec![toml::from_toml(&text, skipped)?],
         _ => node::from_json(&text, skipped)?,
     })

@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
 
 use super::node::{Budget, Content, Node};
-use crate::commands::import::record::{BadLine, Notes};
+use crate::commands::import::record::BadLine;
 
 /// Within brackets, the parser may queue all tokens before it gives an event, at about 100 bytes each. A mark of
 /// punctuation makes at most three, so this many may be read between two events.
@@ -20,16 +20,12 @@ const NO_ANCHOR: usize = 0;
 /// An event and its line.
 type Step<'a> = (Event<'a>, u64);
 
-pub fn from_yaml(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
-    parse(text, skipped).map_err(|error| match find_false_space(text, skipped) {
-        Some(line) => error.with_advice(format!("line {line} has {FALSE_SPACE}")),
-        None => error,
-    })
-}
-
-pub fn note_false_space(text: &str, skipped: u64, notes: &mut Notes) {
-    if let Some(line) = find_false_space(text, skipped) {
-        notes.add("space", line, || format!("it has {FALSE_SPACE}"));
+fn invalid(text: &str, skipped: u64, error: &ScanError) -> BadLine {
+    let line = skipped + error.marker().line() as u64;
+    let invalid = BadLine::new(line, format!("it is not valid YAML: {}", error.info()));
+    match find_false_space(text, skipped) {
+        Some(line) => invalid.with_advice(format!("line {line} has {FALSE_SPACE}")),
+        None => invalid,
     }
 }
 
@@ -44,7 +40,7 @@ fn has_false_space(line: &str) -> bool {
         || rest.split_once(':').is_some_and(|(_, value)| value.starts_with(NO_BREAK_SPACE))
 }
 
-fn parse(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
+pub fn from_yaml(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
     if text.contains('\0') {
         // The parser would take it for the end.
         return Err(BadLine::everywhere("YAML allows no zero byte"));
@@ -58,11 +54,12 @@ fn parse(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
         _ if marks.take() > MARKS_MAX => Err(BadLine::everywhere(format!(
             "a value has more than {MARKS_MAX} punctuation marks: use `kubectl get -o json`"
         ))),
+        Some(Ok((Event::Scalar(plain, ScalarStyle::Plain, ..), span))) if has_false_space(&plain) => {
+            let line = skipped + span.start.line() as u64;
+            Err(BadLine::new(line, format!("it has {FALSE_SPACE}, or put the text in quotes")))
+        }
         Some(Ok((event, span))) => Ok((event, skipped + span.start.line() as u64)),
-        Some(Err(error)) => Err(BadLine::new(
-            skipped + error.marker().line() as u64,
-            format!("it is not valid YAML: {}", error.info()),
-        )),
+        Some(Err(error)) => Err(invalid(text, skipped, &error)),
         None => Err(BadLine::everywhere("the input is cut off")),
     };
     let (mut documents, mut budget, mut anchors) = (Vec::new(), Budget::default(), HashMap::new());

@@ -30,6 +30,11 @@ pub fn client(cluster: &Cluster, args: &[&str]) -> Command {
     command
 }
 
+/// The lines of an export of NDJSON, as the HTTP API lists them.
+pub fn without_marks(export: &str) -> String {
+    export.replacen(r#","export_start":true"#, "", 1).replacen(r#","export_end":true"#, "", 1)
+}
+
 /// For standard input.
 pub fn input(bytes: impl AsRef<[u8]>) -> File {
     let mut file = tempfile::tempfile().unwrap();
