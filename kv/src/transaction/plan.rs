@@ -151,7 +151,7 @@ impl<S: KeyState> Planner<'_, S> {
     }
 }
 
-/// Space around the number is ignored, because `echo 5 | vaultdb put` stores a line end.
+/// Space around the number is ignored, because `echo 5 | vaultdb put KEY -` stores a line end.
 fn parse_counter(value: &[u8]) -> Option<i64> {
     str::from_utf8(value.trim_ascii()).ok()?.parse().ok()
 }

@@ -42,6 +42,7 @@ pub struct GetArgs {
 
 #[derive(Debug, Args)]
 #[command(
+    override_usage = "vaultdb put [OPTIONS] <KEY> <VALUE>",
     after_help = "Write -- before a key or value that begins with a dash.\n\nExample:\n  vaultdb put -- flags -v"
 )]
 pub struct PutArgs {
@@ -49,8 +50,8 @@ pub struct PutArgs {
     #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
     key: Key,
     /// The value; - reads it from standard input
-    #[arg(default_value = "-", allow_negative_numbers = true)]
-    value: OsString,
+    #[arg(allow_negative_numbers = true)]
+    value: Option<OsString>,
     /// Write only if the key is at this revision
     #[arg(long, value_name = "N")]
     if_revision: Option<Revision>,
@@ -148,8 +149,12 @@ impl GetArgs {
 
 impl PutArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        explain_file_name(&self.key, &self.value);
-        let value = if self.value == "-" { read_value()? } else { self.value.into_vec() };
+        // The shell drops the argument if it is an unset variable.
+        let missing =
+            || Failure::usage("the value is missing: give one, or - to read it from standard input");
+        let given = self.value.ok_or_else(missing)?;
+        refuse_file_name(&self.key, &given)?;
+        let value = if given == "-" { read_value()? } else { given.into_vec() };
         let condition = match self.if_revision {
             Some(revision) => Condition::Revision(revision),
             None if self.if_absent => Condition::Absent,
@@ -165,14 +170,15 @@ impl PutArgs {
     }
 }
 
-/// curl and Consul read the value `@NAME` from a file. Here it is a value like any other, which scripts rely on.
-fn explain_file_name(key: &Key, value: &OsStr) {
-    let name = value.as_bytes().strip_prefix(b"@");
-    if let Some(name) = name.filter(|name| Path::new(OsStr::from_bytes(name)).is_file()) {
-        let key = shell_word(key.as_bytes());
-        let name = shell_word(name);
-        remark(&format!("the value is the text @{name}; to store the file, run: vaultdb put {key} < {name}"));
-    }
+/// curl and Consul read the value `@NAME` from a file. So it is ambiguous if that file exists.
+fn refuse_file_name(key: &Key, value: &OsStr) -> Result<(), Failure> {
+    let is_file = |name: &&[u8]| Path::new(OsStr::from_bytes(name)).is_file();
+    let Some(name) = value.as_bytes().strip_prefix(b"@").filter(is_file) else { return Ok(()) };
+    let put = format!("vaultdb put {} -", shell_word(key.as_bytes()));
+    let name = shell_word(name);
+    Err(Failure::usage(format!(
+        "@{name} could be a file or a text: for the file, run `{put} < {name}`; for the text, `printf %s @{name} | {put}`"
+    )))
 }
 
 fn read_value() -> Result<Vec<u8>, Failure> {

@@ -32,7 +32,8 @@ fn keys_and_values_keep_every_byte() {
         };
         let encoded: String = key.iter().map(|byte| format!("%{byte:02X}")).collect();
         for value in [&all[..], b"", b"line\n"] {
-            succeeds(command("put").stdin(input(value)));
+            succeeds(command("put").arg("-").stdin(input(value)));
+            fails(command("put").stdin(input("unasked")), 2, &["the value is missing"]);
             let stored = cluster.get(0, &encoded, "");
             assert_eq!((stored.status, &stored.body[..]), (200, value), "{encoded}");
             assert_eq!(succeeds(&mut command("get")), value);

@@ -16,9 +16,10 @@ fn habits_work_or_get_a_hint() {
     assert_eq!(succeeds(vaultdb().arg("version")), succeeds(vaultdb().arg("--version")));
     let cluster = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(1) });
     fs::write(cluster.dir().join("file"), "content").unwrap();
+    output_of(&cluster, "put app/a @nobody");
     let etcd_port = format!("--endpoints=localhost:{}", cluster.etcd_port(0));
     for (args, code, hint) in [
-        (&["put", "app/a", "@file"][..], 0, "vaultdb put app/a < file"),
+        (&["put", "app/a", "@file"][..], 2, "vaultdb put app/a - < file"),
         (&["del", "app/"], 0, "vaultdb del --prefix app/\n"),
         (&["del", "app/*"], 0, "vaultdb del --prefix app/\n"),
         (&["get", "app/"], 3, "vaultdb get --prefix app/\n"),
@@ -33,7 +34,7 @@ fn habits_work_or_get_a_hint() {
         fails(client(&cluster, args).current_dir(cluster.dir()), code, &[hint]);
     }
     output_of(&cluster, "mv --prefix=app/ new/");
-    assert_eq!(output_of(&cluster, "get --prefix=new/"), "new/a = @file");
+    assert_eq!(output_of(&cluster, "get --prefix=new/"), "new/a = @nobody");
     assert!(output_of(&cluster, "del --prefix=new/").starts_with("deleted 1 key"));
 }
 

@@ -127,7 +127,7 @@ fn an_undo_keeps_a_later_write_and_resumes_where_it_stopped() {
 fn the_largest_values_and_one_key_return_within_a_quota() {
     let cluster = Cluster::start(1);
     for key in ["a/1", "a/2", "a/3", "a/30"] {
-        succeeds(client(&cluster, &["put", key]).stdin(input(vec![1; 1536 << 10])));
+        succeeds(client(&cluster, &["put", key, "-"]).stdin(input(vec![1; 1536 << 10])));
     }
     let file = save(&cluster, "backup");
     output_of(&cluster, "del a/ --prefix");

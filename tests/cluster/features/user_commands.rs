@@ -75,7 +75,7 @@ fn commands_sign_in_with_a_password() {
         run(&cluster, line, " first \r\n");
     }
     fs::write(cluster.dir().join("first"), " first ").unwrap();
-    run(&cluster, "--user ada --password-file first put app/a", "value");
+    run(&cluster, "--user ada --password-file first put app/a -", "value");
     assert_eq!(run(&cluster, "get app/a --user ada --password-file -", " first \n"), "value");
     for (line, stdin, code, named) in [
         // The user wins over the admin's token.
