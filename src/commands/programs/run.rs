@@ -1,7 +1,7 @@
 //! `vaultdb run PREFIX -- COMMAND`: starts a program with the keys as its variables.
 //!
-//! Invariants: the variables are those of one revision, and two runs never overlap. Neither an outage of the cluster nor
-//! the loss of all keys stops the program.
+//! Invariants: the program starts only with all keys of one revision, and two runs never overlap. Neither an outage of
+//! the cluster nor keys that it could not start with stop the program.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -32,6 +32,7 @@ const TOO_LARGE: &str =
 
 const AFTER_HELP: &str = "\
 A name is the key without the prefix, with _ for each character other than a letter or a digit.
+The command is not started if there is no key, or if a key cannot become a variable.
 It waits out any outage of the cluster, unless --timeout is given. The exit code is that of the command.
 
 Example:
@@ -42,6 +43,9 @@ Example:
 pub struct RunArgs {
     #[command(flatten)]
     prefix: PrefixArgs,
+    /// Pass all keys of the cluster, instead of those with a prefix
+    #[arg(long)]
+    all: bool,
     /// Stop the command and start it again when the environment variables change
     #[arg(long)]
     restart: bool,
@@ -51,7 +55,7 @@ pub struct RunArgs {
     /// Wait a random time up to this before a restart, so that several instances do not restart at once
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "restart")]
     splay: Option<Duration>,
-    /// Do not ask about a prefix that covers several folders, even on a terminal
+    /// Go on although the prefix covers several folders
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -63,16 +67,34 @@ pub struct RunArgs {
     pub cluster: ClusterArgs,
 }
 
+/// What the program was last started with.
+struct Start {
+    variables: Variables,
+    /// Whether the user has agreed to a prefix that covers several folders.
+    takes_neighbors: bool,
+}
+
 impl RunArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let prefix = self.prefix.required()?;
+        let prefix = self.chosen_prefix()?;
         if self.restart {
             return self.supervise(cluster, prefix).await;
         }
-        let variables = self.read_first(cluster, prefix).await?;
+        let Start { variables, .. } = self.read_first(cluster, prefix).await?;
         // The program takes the place of this process, and so gets its terminal and its signals.
         let error = to_command(&self.command).envs(environment(&variables)).exec();
         Err(not_started(&self.command[0], &error))
+    }
+
+    fn chosen_prefix(&self) -> Result<&[u8], Failure> {
+        let prefix = self.prefix.given()?.unwrap_or_default();
+        match (prefix.is_empty(), self.all) {
+            (true, false) => {
+                Err(Failure::usage("give a prefix that is not empty, such as app/, or --all for all keys"))
+            }
+            (false, true) => Err(Failure::usage("give a prefix or --all, not both")),
+            _ => Ok(prefix),
+        }
     }
 
     async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
@@ -83,14 +105,14 @@ impl RunArgs {
         let mut bursts =
             Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), retry_policy, splay)
                 .await?;
-        let mut variables = self.read_first(cluster, prefix).await?;
+        let mut start = self.read_first(cluster, prefix).await?;
         let mut supervisor = Supervisor::new(Policy::Job { grace: self.grace })?;
         loop {
             let program =
-                supervisor.start_run(to_command(&self.command).envs(environment(&variables)), None)?;
+                supervisor.start_run(to_command(&self.command).envs(environment(&start.variables)), None)?;
             let change =
-                async { (Stop::Graceful, self.read_changed(cluster, prefix, &mut bursts, &variables).await) };
-            variables = match program.supervise(change).await {
+                async { (Stop::Graceful, self.read_changed(cluster, prefix, &mut bursts, &start).await) };
+            start.variables = match program.supervise(change).await {
                 Outcome::Exited(code) => return exit_with(code),
                 Outcome::Interrupted(changed) => changed?,
             };
@@ -98,52 +120,54 @@ impl RunArgs {
         }
     }
 
-    async fn read_first(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Variables, Failure> {
+    async fn read_first(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Start, Failure> {
         let items = read(cluster, prefix, self.cluster.retry_policy())
             .await?
             .ok_or_else(|| Failure::Other(TOO_LARGE.into()))?;
-        if items.is_empty() {
-            remark(&format!("no key has the prefix {}", show_key(prefix)));
-        }
-        warn_and_ask(neighbors_warning(prefix, &items), self.yes)?;
-        Ok(self.convert(prefix, items))
+        let neighbors = neighbors_warning(prefix, &items);
+        let takes_neighbors = self.yes || neighbors.is_some();
+        warn_and_ask(neighbors, self.yes)?;
+        let refusal =
+            |reason| Failure::Other(format!("{} is not started: {reason}", self.command[0].display()));
+        Ok(Start { variables: self.convert(prefix, items).map_err(refusal)?, takes_neighbors })
     }
 
-    /// Waits until the variables differ from the current ones.
+    /// Waits until the keys give other variables, with which the program could start.
     async fn read_changed(
         &self,
         cluster: &Cluster,
         prefix: &[u8],
         bursts: &mut Bursts<'_>,
-        current: &Variables,
+        current: &Start,
     ) -> Result<Variables, Failure> {
         loop {
             bursts.next(u64::MAX).await?;
-            let Some(items) = read(cluster, prefix, bursts.retry_policy).await? else {
-                remark(&format!("the command keeps its environment variables: {TOO_LARGE}"));
-                continue;
-            };
-            if let Some(warning) = neighbors_warning(prefix, &items) {
-                remark(&warning);
-            }
-            match self.convert(prefix, items) {
-                variables if variables == *current => {}
-                // The folder was probably moved or deleted by mistake.
-                variables if variables.is_empty() => remark(&format!(
-                    "the command keeps its environment variables: the prefix {} gives none now",
-                    show_key(prefix)
-                )),
-                variables => return Ok(variables),
+            let items = read(cluster, prefix, bursts.retry_policy).await?;
+            let variables = items.ok_or_else(|| TOO_LARGE.to_owned()).and_then(|items| {
+                match neighbors_warning(prefix, &items) {
+                    Some(warning) if !current.takes_neighbors => return Err(warning),
+                    Some(warning) => remark(&warning),
+                    None => {}
+                }
+                self.convert(prefix, items)
+            });
+            match variables {
+                Ok(variables) if variables == current.variables => {}
+                Ok(variables) => return Ok(variables),
+                // Otherwise one mistaken write would stop all instances of the program.
+                Err(reason) => remark(&format!("the command keeps its environment variables: {reason}")),
             }
         }
     }
 
-    fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Variables {
-        let (variables, left_out) = self.variables.convert(prefix, items);
-        for sentence in left_out {
-            remark(&sentence);
+    fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Result<Variables, String> {
+        match self.variables.convert(prefix, items)? {
+            variables if !variables.is_empty() => Ok(variables),
+            _ if self.all => Err("the cluster has no key".into()),
+            _ => {
+                Err(format!("no key has the prefix {}: check it, or write the keys first", show_key(prefix)))
+            }
         }
-        variables
     }
 }
 

@@ -37,9 +37,11 @@ pub struct VariableArgs {
 }
 
 impl VariableArgs {
-    /// Also returns a sentence for each key that is left out.
-    pub fn convert(&self, prefix: &[u8], items: Vec<Item>) -> (Variables, Vec<String>) {
-        let (mut variables, mut left_out) = (Variables::new(), Vec::new());
+    /// # Errors
+    /// One sentence about the first key that cannot become a variable.
+    pub fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Result<Variables, String> {
+        let mut variables = Variables::new();
+        let mut keys_by_name = BTreeMap::new();
         for Item { key, value, .. } in items {
             let value = value.unwrap_or_default();
             let rest = key.strip_prefix(prefix).unwrap_or(&key);
@@ -47,28 +49,36 @@ impl VariableArgs {
             if self.upcase {
                 name.make_ascii_uppercase();
             }
-            match self.obstacle(&name, &value, &variables) {
-                Some(reason) => left_out.push(format!("the key {} is left out: {reason}", show_key(&key))),
-                None => drop(variables.insert(name, value)),
+            // Consul keeps an empty key for the folder itself, which is no setting.
+            if name.is_empty() && value.is_empty() {
+                continue;
             }
+            let shown = show_key(&key);
+            if let Some(reason) = self.obstacle(&name, &value) {
+                return Err(format!("the key {shown} cannot become a variable: {reason}"));
+            }
+            if let Some(earlier) = keys_by_name.insert(name.clone(), shown.clone()) {
+                return Err(format!("the keys {earlier} and {shown} both set {name}: rename or delete one"));
+            }
+            variables.insert(name, value);
         }
-        (variables, left_out)
+        Ok(variables)
     }
 
-    fn obstacle(&self, name: &str, value: &[u8], earlier: &Variables) -> Option<String> {
+    fn obstacle(&self, name: &str, value: &[u8]) -> Option<String> {
         // Programs read the names of proxies and npm's settings in either case.
         let upper = name.to_ascii_uppercase();
         let guarded_as = if upper.ends_with("_PROXY") || upper.starts_with("NPM_") { &upper } else { name };
         let is_guarded =
             GUARDED.iter().flat_map(|names| names.split(' ')).any(|pattern| matches(pattern, guarded_as));
         if name.is_empty() {
-            Some("nothing follows the prefix".into())
+            Some("nothing follows the prefix, so rename it, or give a shorter prefix".into())
         } else if is_guarded && !self.allow.iter().any(|pattern| matches(pattern, name)) {
-            Some(format!("to let it set {name}, give --allow {name}"))
+            Some(format!("{name} can choose which code runs. To permit that, give --allow {name}"))
         } else if value.contains(&0) || name.len() + value.len() > VARIABLE_BYTES_MAX {
-            Some("an environment variable cannot hold a zero byte, or more than 128 KiB".into())
+            Some("it has a zero byte or more than 128 KiB, so move it out of the prefix".into())
         } else {
-            earlier.contains_key(name).then(|| format!("an earlier key has set {name}"))
+            None
         }
     }
 }
@@ -90,32 +100,46 @@ fn matches(pattern: &str, name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn names(args: &VariableArgs, keys: &[&str], value: &[u8]) -> (Vec<String>, usize) {
+    /// The names of the variables, or the error.
+    fn names(args: &VariableArgs, keys: &[&str], value: &[u8]) -> String {
         let item = |key| Item {
             key: format!("a/{key}").into(),
             value: Some(value.to_vec().into()),
             revision: 1,
             lease: None,
         };
-        let (variables, left_out) = args.convert(b"a/", keys.iter().map(item).collect());
-        (variables.into_keys().collect(), left_out.len())
+        match args.convert(b"a/", keys.iter().map(item).collect()) {
+            Ok(variables) => Vec::from_iter(variables.into_keys()).join(" "),
+            Err(error) => error,
+        }
     }
 
     #[test]
     fn no_spelling_of_a_key_sets_a_guarded_variable() {
         let upcase = VariableArgs { upcase: true, allow: Vec::new() };
-        assert_eq!(names(&upcase, &["path", "ld/preload", "LD-AUDIT", "bash.env"], b""), (vec![], 4));
-        let (kept, left_out) = names(&VariableArgs::default(), &["PATH=x", "path", "https_proxy", "1"], b"");
-        assert_eq!((kept.join(" "), left_out), ("PATH_x _1 path".into(), 1));
+        for key in ["path", "ld/preload", "LD-AUDIT", "bash.env"] {
+            assert!(names(&upcase, &[key], b"").contains("give --allow"), "{key}");
+        }
+        assert_eq!(names(&VariableArgs::default(), &["PATH=x", "path", "1"], b""), "PATH_x _1 path");
+        assert!(names(&VariableArgs::default(), &["https_proxy"], b"").ends_with("--allow https_proxy"));
         let allowed = VariableArgs { upcase: false, allow: vec!["LD_*".into()] };
-        assert_eq!(names(&allowed, &["LD_PRELOAD", "PATH"], b""), (vec!["LD_PRELOAD".into()], 1));
+        assert_eq!(names(&allowed, &["LD_PRELOAD"], b""), "LD_PRELOAD");
+        assert!(names(&allowed, &["LD_PRELOAD", "PATH"], b"").ends_with("--allow PATH"));
     }
 
     #[test]
-    fn what_no_environment_can_hold_is_left_out() {
+    fn what_no_environment_can_hold_is_refused() {
         let args = VariableArgs::default();
-        assert_eq!(names(&args, &["", "x.y", "x/y"], b""), (vec!["x_y".into()], 2));
-        assert_eq!(names(&args, &["x"], b"\0"), (vec![], 1));
-        assert_eq!(names(&args, &["x", "xy"], &vec![b'v'; VARIABLE_BYTES_MAX - 1]), (vec!["x".into()], 1));
+        assert!(names(&args, &["x.y", "x/y"], b"").starts_with("the keys a/x.y and a/x/y both set x_y"));
+        assert!(names(&args, &["", "x"], b"1").contains("nothing follows the prefix"));
+        assert!(names(&args, &["x"], b"\0").contains("zero byte"));
+        let largest = vec![b'v'; VARIABLE_BYTES_MAX - 1];
+        assert_eq!(names(&args, &["x"], &largest), "x");
+        assert!(names(&args, &["xy"], &largest).contains("128 KiB"));
+    }
+
+    #[test]
+    fn the_empty_key_of_the_folder_itself_is_no_setting() {
+        assert_eq!(names(&VariableArgs::default(), &["", "x"], b""), "x");
     }
 }

@@ -144,6 +144,7 @@ fn a_program_is_stopped_if_its_revoked_token_is_not_renewed() {
     let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
     let [token, errors] = ["token", "errors"].map(|name| cluster.dir().join(name));
     fs::write(&token, output_of(&cluster, "token create app --read app/")).unwrap();
+    cluster.must_put(0, "app/N", "1");
     let script = "trap 'echo stopped; exit' TERM; echo started; sleep 600 & wait";
     let mut command = client(&cluster, &["run", "app/", "--restart", "--token-file"]);
     command.arg(&token).args(["--", "sh", "-c", script]).env("VAULT_FAILPOINT", "renewal-wait-ms:0");

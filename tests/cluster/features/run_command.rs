@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::time::Duration;
 
-use crate::support::commands::{client, fails, output_of, Running};
+use crate::support::commands::{client, fails, input, output_of, succeeds, Running};
 use crate::support::{eventually, Cluster};
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -17,12 +17,58 @@ fn keys_become_variables_but_do_not_choose_the_program() {
     let run = |flags: &[&str]| {
         client(&cluster, &[&["run", "app/", "--upcase"], flags, &["--", "sh", "-c", script]].concat())
     };
-    for flags in [&[][..], &["--restart"]] {
-        fails(&mut run(flags), 9, &["[a 'b'\n$c]", "give --allow PATH"]);
-    }
+    fails(&mut run(&[]), 1, &["sh is not started", "give --allow PATH"]);
     fails(&mut run(&["--allow", "PATH"]), 127, &["cannot start sh"]);
+    output_of(&cluster, "del app/path");
+    for flags in [&[][..], &["--restart"]] {
+        fails(&mut run(flags), 9, &["[a 'b'\n$c]"]);
+    }
     cluster.must_put(0, "app/large", &"x".repeat(1 << 20));
     fails(&mut run(&[]), 1, &["more than 1 MiB"]);
+}
+
+#[test]
+fn no_program_starts_without_all_its_keys() {
+    let cluster = Cluster::start(1);
+    let run = |words: &[&str]| client(&cluster, &[&["run"], words, &["--", "printenv", "app_N"]].concat());
+    cluster.must_put(0, "app/N", "1");
+    assert_eq!(succeeds(&mut run(&["--all"])), b"1\n");
+    for (key, value) in [("folder/", ""), ("twice/a-b", "1"), ("twice/a/b", "2"), ("zero/a", "\0")] {
+        cluster.must_put(0, key, value);
+    }
+    for (prefix, code, reason) in [
+        ("", 2, "--all"),
+        ("pap/", 1, "no key has the prefix pap/"),
+        ("folder/", 1, "no key has the prefix folder/"),
+        ("twice/", 1, "both set a_b"),
+        ("zero/", 1, "zero byte"),
+    ] {
+        fails(&mut run(&[prefix]), code, &[reason]);
+        fails(&mut run(&[prefix, "--restart"]), code, &[reason]);
+    }
+}
+
+#[test]
+fn a_program_is_not_restarted_without_all_its_keys() {
+    let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
+    let errors = cluster.dir().join("errors");
+    let mut command =
+        client(&cluster, &["run", "app", "--restart", "--", "sh", "-c", "echo $N; exec sleep 600"]);
+    command.stderr(File::create(&errors).unwrap());
+    let run = Running::start(command);
+    assert_eq!(run.line(), "1");
+    for (number, key, reason) in [("2", "app/PATH", "--allow PATH"), ("3", "apple/N", "also covers apple/")] {
+        // Both keys change in one write, so a restart without the second would print "wrong".
+        succeeds(client(&cluster, &["import"]).stdin(input(format!("app/N=wrong\n{key}=1"))));
+        eventually("the change is refused", LIMIT, || {
+            let text = fs::read_to_string(&errors).unwrap();
+            text.contains(reason).then_some(()).ok_or(text)
+        });
+        cluster.must_put(0, "app/N", number);
+        output_of(&cluster, &format!("del {key}"));
+        assert_eq!(run.line(), number);
+    }
 }
 
 #[test]

@@ -78,6 +78,7 @@ fn is_running(id: &str) -> bool {
 #[test]
 fn a_job_in_another_group_ends_before_the_next_run_and_before_its_lock_is_free() {
     let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
     for script in JOBS_IN_OTHER_GROUPS {
         let mut lock = start(&cluster, "lock job --grace 1s", script);
         let job = lock.line();
@@ -115,6 +116,7 @@ if [ "$VAULT_EVENT" = start ]; then timeout 60 sh -c "$job" & else setsid sh -c 
 #[test]
 fn sigkill_follows_a_signal_from_outside_only_with_a_grace() {
     let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
     let [unlimited, limited @ ..] =
         ["lock a", "lock b --grace 1s", "run app/ --restart --grace 1s", "watch app/ --initial"].map(
             |words| {
@@ -134,7 +136,7 @@ fn a_change_during_a_shutdown_neither_signals_the_program_again_nor_restarts_it(
     cluster.must_put(0, "app/N", "1");
     let script =
         r#"trap 'echo stopping' TERM; trap 'exit 7' USR1; echo started; while :; do sleep 0.05; done"#;
-    let mut command = client(&cluster, &["run", "app/", "--restart", "--", "sh", "-c", script]);
+    let mut command = client(&cluster, &["run", "app", "--yes", "--restart", "--", "sh", "-c", script]);
     let errors = cluster.dir().join("errors");
     command.stderr(fs::File::create(&errors).unwrap());
     let mut run = Running::start(command);
@@ -143,8 +145,8 @@ fn a_change_during_a_shutdown_neither_signals_the_program_again_nor_restarts_it(
     assert_eq!(run.line(), "stopping");
     // Both keys change in one write, so the warning about the second shows that the first has been read.
     let mut import = client(&cluster, &["import", "--format", "env"]);
-    succeeds(import.stdin(input("app/N=2\napp/PATH=/no/such\n")));
-    wait_for_text(&errors, "--allow PATH");
+    succeeds(import.stdin(input("app/N=2\napple/N=2\n")));
+    wait_for_text(&errors, "also covers apple/");
     run.signal(Signal::USR1);
     assert_eq!(run.exit_code(), Some(7));
     assert_eq!(run.lines.iter().count(), 0);
