@@ -1,4 +1,6 @@
 //! Keeps tokens out of the process list, which every user of the machine can read.
+//!
+//! Invariant: no program that this process starts inherits the value of `--token`.
 
 use std::env;
 use std::ffi::OsString;
@@ -7,8 +9,29 @@ use std::process::Command;
 
 use vaultdb_kv::{text, JoinToken};
 
+/// A node keeps this variable, because it needs its join token whenever it starts itself again.
+const JOIN_TOKEN_VARIABLE: &str = "VAULTDB_JOIN_TOKEN";
+/// Carries the value of `--token` over the new start. It is not `VAULTDB_TOKEN`, which belongs to the user's environment.
+const TOKEN_VARIABLE: &str = "VAULT_HIDDEN_TOKEN";
 /// Flags whose value is a token, and the variables that replace them.
-const SECRET_FLAGS: [(&str, &str); 2] = [("join-token", "VAULTDB_JOIN_TOKEN"), ("token", "VAULTDB_TOKEN")];
+const SECRET_FLAGS: [(&str, &str); 2] = [("join-token", JOIN_TOKEN_VARIABLE), ("token", TOKEN_VARIABLE)];
+/// Keeps the place of `--token` among the arguments.
+const HIDDEN_TOKEN: &str = "--token=(hidden)";
+
+/// The arguments as the user gave them. It removes the token from the environment, so it must precede all threads.
+pub fn take_args() -> Vec<OsString> {
+    let token = env::var_os(TOKEN_VARIABLE);
+    env::remove_var(TOKEN_VARIABLE);
+    with_token(env::args_os().collect(), token)
+}
+
+fn with_token(mut args: Vec<OsString>, token: Option<OsString>) -> Vec<OsString> {
+    if let Some((flag, token)) = args.iter_mut().find(|arg| *arg == HIDDEN_TOKEN).zip(token) {
+        *flag = OsString::from("--token=");
+        flag.push(token);
+    }
+    args
+}
 
 /// If the arguments contain a token, starts the program again in the same process, with the token in a variable.
 pub fn hide_tokens() {
@@ -25,7 +48,7 @@ pub fn hide_tokens() {
 
 fn is_well_formed(variable: &str, value: &str) -> bool {
     match variable {
-        "VAULTDB_JOIN_TOKEN" => text::trim(value).parse::<JoinToken>().is_ok(),
+        JOIN_TOKEN_VARIABLE => text::trim(value).parse::<JoinToken>().is_ok(),
         _ => text::token(value).is_ok(),
     }
 }
@@ -47,8 +70,9 @@ fn without_tokens(
         let secret = SECRET_FLAGS.iter().find(|(name, _)| {
             flag.strip_prefix('-').is_some_and(|rest| rest.strip_prefix('-').unwrap_or(rest) == *name)
         });
-        match secret {
+        match secret.filter(|_| arg != HIDDEN_TOKEN) {
             Some((_, variable)) => {
+                kept.extend((*variable == TOKEN_VARIABLE).then(|| HIDDEN_TOKEN.into()));
                 let value = value.map(OsString::from).or_else(|| args.next());
                 variables.extend(value.map(|value| (*variable, value)));
             }
@@ -75,7 +99,9 @@ mod tests {
             );
         }
         let found = split("vaultdb token list --token T");
-        assert_eq!(found, (words("vaultdb token list"), vec![("VAULTDB_TOKEN", "T".into())]));
+        assert_eq!(found, (words("vaultdb token list --token=(hidden)"), vec![(TOKEN_VARIABLE, "T".into())]));
+        assert_eq!(without_tokens(found.0.clone()), (found.0.clone(), vec![]));
+        assert_eq!(with_token(found.0, Some("T".into())), words("vaultdb token list --token=T"));
         for line in ["vaultdb token create --join --join-token-file=F", "vaultdb put -- --token T"] {
             assert_eq!(split(line), (words(line), vec![]));
         }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::time::Duration;
 
 use crate::support::commands::{client, fails, input, output_of, succeeds, Running};
-use crate::support::{eventually, Cluster};
+use crate::support::{eventually, Cluster, Plan};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -125,6 +125,20 @@ fn commands_outlast_an_outage_that_ends_their_history_unless_they_have_a_timeout
     assert_eq!([run.line(), watch.line()], ["2", "start"], "{missed}");
     assert!(output_of(&cluster, &format!("lease revoke {lease}")).ends_with("is revoked"));
     assert_eq!(renewing.exit_code(), Some(1));
+}
+
+#[test]
+fn a_program_inherits_the_token_of_the_environment_and_not_that_of_the_flag() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    let revision = cluster.must_put(0, "app/N", "1");
+    let token = output_of(&cluster, "token create wide --read app/ --write app/");
+    let watch = format!("watch app/ --since {revision} --count 1");
+    for words in ["run app/", "run app/ --restart", "lock app/lock", &watch] {
+        let mut command = client(&cluster, &["--token", &token]);
+        command.args(words.split(' ')).args(["--", "env"]).env("VAULTDB_TOKEN", "vdb_own");
+        let environment = String::from_utf8(succeeds(&mut command)).unwrap();
+        assert!(!environment.contains(&token) && environment.contains("VAULTDB_TOKEN=vdb_own\n"), "{words}");
+    }
 }
 
 #[test]
