@@ -4,10 +4,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use rand_distr::Zipf;
 
-/// Keys are decimal numbers with leading zeros.
+/// Every key begins with this, so that a load overwrites no key of a user.
+pub const KEY_PREFIX: &str = "_bench/";
+/// A key is the prefix and a decimal number with leading zeros.
 pub const KEY_BYTES: usize = 16;
-/// What the digits can represent and a float represents exactly.
-pub const KEYS_MAX: u64 = 1 << 53;
+/// What the digits after the prefix can represent.
+pub const KEYS_MAX: u64 = 10_u64.pow((KEY_BYTES - KEY_PREFIX.len()) as u32);
 
 /// The keys of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -60,6 +62,13 @@ impl Keys {
     pub fn chance(&mut self, percent: u8) -> bool {
         self.rng.random_range(0..100) < percent
     }
+}
+
+/// `key` must be below `KEYS_MAX`.
+pub fn key_name(key: u64) -> [u8; KEY_BYTES] {
+    let mut name = digits(key);
+    name[..KEY_PREFIX.len()].copy_from_slice(KEY_PREFIX.as_bytes());
+    name
 }
 
 pub fn digits(mut key: u64) -> [u8; KEY_BYTES] {
@@ -136,9 +145,9 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_sixteen_digits() {
-        assert_eq!(&digits(0), b"0000000000000000");
-        assert_eq!(&digits(120_345), b"0000000000120345");
-        assert_eq!(&digits(KEYS_MAX), b"9007199254740992");
+    fn keys_have_the_prefix_and_sixteen_bytes() {
+        assert_eq!(&key_name(0), b"_bench/000000000");
+        assert_eq!(&key_name(120_345), b"_bench/000120345");
+        assert_eq!(&key_name(KEYS_MAX - 1), b"_bench/999999999");
     }
 }

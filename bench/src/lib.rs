@@ -19,7 +19,7 @@ use std::io::{self, Write};
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 
 pub use access::Access;
-pub use keys::{digits, KeySpace, Keys};
+pub use keys::{digits, key_name, KeySpace, Keys};
 pub use plan::{Ack, Operation, Plan, PAIRS_MAX};
 pub use report::{json, Report};
 pub use stats::{cpu_time, Stats, Window};

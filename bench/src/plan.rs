@@ -28,7 +28,7 @@ pub enum Operation {
     Mixed { read_percent: u8 },
     /// `POST /key`.
     Batch { pairs: usize },
-    /// `POST /v1/incr/counter-{key}`.
+    /// `POST /v1/incr/{key}-counter`.
     Incr,
 }
 

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::ops::Range;
 
-use crate::keys::{digits, KEY_BYTES};
+use crate::keys::{key_name, KEY_BYTES};
 use crate::values::Values;
 
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ impl Request {
 
     /// The keys differ from those of puts, whose values are no numbers.
     pub fn incr(headers: &str) -> Self {
-        Self::build("POST", headers, &[Part::Text("/v1/incr/counter-"), Part::Key], &[])
+        Self::build("POST", headers, &[Part::Text("/v1/incr/"), Part::Key, Part::Text("-counter")], &[])
     }
 
     /// `GET /v1/kv/{key}`.
@@ -55,7 +55,7 @@ impl Request {
             values.write(key, &mut value);
             let comma = if body.len() > 1 { "," } else { "" };
             let _infallible =
-                write!(body, "{comma}\"{key:0width$}\":\"{}\"", value.escape_ascii(), width = KEY_BYTES);
+                write!(body, "{comma}\"{}\":\"{}\"", key_name(key).escape_ascii(), value.escape_ascii());
         }
         body.push('}');
         Self::build("POST", headers, &[Part::Text("/key")], &[Part::Text(&body)])
@@ -81,7 +81,7 @@ impl Request {
                 Part::Text(text) => self.bytes.extend_from_slice(text.as_bytes()),
                 Part::Key => {
                     self.key_offsets.push(self.bytes.len());
-                    self.bytes.extend_from_slice(&digits(0));
+                    self.bytes.extend_from_slice(&key_name(0));
                 }
             }
         }
@@ -89,7 +89,7 @@ impl Request {
 
     pub fn set_keys(&mut self, keys: impl IntoIterator<Item = u64>) {
         for (offset, key) in self.key_offsets.iter().zip(keys) {
-            self.bytes[*offset..*offset + KEY_BYTES].copy_from_slice(&digits(key));
+            self.bytes[*offset..*offset + KEY_BYTES].copy_from_slice(&key_name(key));
         }
     }
 
@@ -126,29 +126,29 @@ mod tests {
     fn requests_to_the_letter() {
         assert_eq!(
             encoded(Request::put("host: h:1\r\n", "?ack=leader", "abc")),
-            "PUT /v1/kv/0000000000000001?ack=leader HTTP/1.1\r\nhost: h:1\r\ncontent-length: 3\r\n\r\nabc"
+            "PUT /v1/kv/_bench/000000001?ack=leader HTTP/1.1\r\nhost: h:1\r\ncontent-length: 3\r\n\r\nabc"
         );
         assert_eq!(
             encoded(Request::get("host: h:1\r\n", "?consistency=stale")),
-            "GET /v1/kv/0000000000000001?consistency=stale HTTP/1.1\r\nhost: h:1\r\n\r\n"
+            "GET /v1/kv/_bench/000000001?consistency=stale HTTP/1.1\r\nhost: h:1\r\n\r\n"
         );
         assert_eq!(
             encoded(Request::batch("host: h:1\r\n", "", "v", 2)),
             "POST /key HTTP/1.1\r\nhost: h:1\r\ncontent-length: 47\r\n\r\n\
-             {\"0000000000000001\":\"v\",\"0000000000000002\":\"v\"}"
+             {\"_bench/000000001\":\"v\",\"_bench/000000002\":\"v\"}"
         );
         assert_eq!(
             encoded(Request::prefill("host: h:1\r\n", 8..10, &Values::new(1, 2))),
             "POST /key HTTP/1.1\r\nhost: h:1\r\ncontent-length: 49\r\n\r\n\
-             {\"0000000000000008\":\"08\",\"0000000000000009\":\"09\"}"
+             {\"_bench/000000008\":\"08\",\"_bench/000000009\":\"09\"}"
         );
     }
 
     #[test]
     fn new_keys_replace_the_old_ones() {
         let mut request = Request::get("host: h\r\n", "");
-        request.set_keys([9_999_999_999_999_999]);
+        request.set_keys([999_999_999]);
         request.set_keys([1]);
-        assert!(request.bytes().starts_with(b"GET /v1/kv/0000000000000001 "));
+        assert!(request.bytes().starts_with(b"GET /v1/kv/_bench/000000001 "));
     }
 }

@@ -270,7 +270,7 @@ fn prefill_writes_every_key_once() {
     assert_eq!(number(&run, "errors"), 0, "{run}");
     let mut keys = keys.lock().unwrap().clone();
     keys.sort();
-    assert_eq!(keys, (0..250).map(|key| format!("{key:016}")).collect::<Vec<_>>());
+    assert_eq!(keys, (0..250).map(|key| format!("_bench/{key:09}")).collect::<Vec<_>>());
 }
 
 /// With `verify`, also if it is the value of another key.
@@ -284,7 +284,7 @@ fn a_wrong_value_is_an_error() {
             stored.extend(pairs);
             return answer(200, "{\"revision\":1}");
         };
-        let key = if request.number % 4 == 0 { "0000000000000007" } else { &key[..16] };
+        let key = if request.number % 4 == 0 { "_bench/000000007" } else { &key[..16] };
         answer(200, &stored[key])
     });
     let space = KeySpace { count: 1_000, seed: 3, zipf_theta: None };

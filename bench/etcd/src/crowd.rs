@@ -14,7 +14,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{json, Value};
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
-use vaultdb_bench::{cpu_time, digits, Keys, Plan, Report, Stats, Window};
+use vaultdb_bench::{cpu_time, key_name, Keys, Plan, Report, Stats, Window};
 
 use crate::connection::{connect, error_name, PAUSE};
 
@@ -167,7 +167,7 @@ impl Busy {
             }
             Kind::Compares => {
                 let all_exist =
-                    Compare::version(digits(0), CompareOp::Greater, 0).with_range(digits(SCANNED_KEYS));
+                    Compare::version(key_name(0), CompareOp::Greater, 0).with_range(key_name(SCANNED_KEYS));
                 let txn = Txn::new().when([all_exist]).and_then([TxnOp::put(own, self.value.clone(), None)]);
                 expect(self.client.txn(txn).await?.succeeded())
             }
@@ -190,7 +190,7 @@ impl Busy {
 
     async fn read(&self, first: u64, count: u64, options: GetOptions) -> Result<(), Error> {
         let mut client = self.client.kv_client().max_decoding_message_size(usize::MAX);
-        let answer = client.get(digits(first), Some(options.with_range(digits(first + count)))).await?;
+        let answer = client.get(key_name(first), Some(options.with_range(key_name(first + count)))).await?;
         expect(answer.count().cast_unsigned() == count)
     }
 

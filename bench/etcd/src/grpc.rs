@@ -10,7 +10,7 @@ use etcd_load::Timer;
 use serde_json::{json, Value};
 use tokio::task::spawn_local;
 use vaultdb_bench::{
-    cpu_time, digits, value_text, Keys, Operation, Plan, Report, Stats, Values, Window, PAIRS_MAX,
+    cpu_time, key_name, value_text, Keys, Operation, Plan, Report, Stats, Values, Window, PAIRS_MAX,
 };
 
 use crate::connection::{connect_all, error_name, PAUSE};
@@ -94,7 +94,7 @@ async fn write_all_keys(client: &mut KvClient, count: u64, values: &Values) -> R
         let puts: Vec<_> = keys
             .map(|key| {
                 values.write(key, &mut value);
-                TxnOp::put(digits(key), value.clone(), None)
+                TxnOp::put(key_name(key), value.clone(), None)
             })
             .collect();
         client.txn(Txn::new().and_then(puts)).await?;
@@ -165,7 +165,7 @@ impl Load {
                 // etcd refuses a transaction that names a key twice.
                 let keys = self.keys.draw_many(pairs);
                 let puts: Vec<_> = keys
-                    .map(|key| TxnOp::put(digits(self.first_written + key), self.value.clone(), None))
+                    .map(|key| TxnOp::put(key_name(self.first_written + key), self.value.clone(), None))
                     .collect();
                 self.client.txn(Txn::new().and_then(puts)).await.map(drop).map_err(|error| error_name(&error))
             }
@@ -174,14 +174,14 @@ impl Load {
                 self.values.write(key, &mut self.expected);
                 let options = self.serializable.then(|| GetOptions::new().with_serializable());
                 let answer =
-                    self.client.get(digits(key), options).await.map_err(|error| error_name(&error))?;
+                    self.client.get(key_name(key), options).await.map_err(|error| error_name(&error))?;
                 match answer.kvs() {
                     [found] if found.value() == self.expected => Ok(()),
                     _ => Err("wrong_value".to_owned()),
                 }
             }
             Operation::Put | Operation::Mixed { .. } => {
-                let key = digits(self.first_written + self.keys.draw());
+                let key = key_name(self.first_written + self.keys.draw());
                 let put = self.client.put(key, self.value.clone(), None).await;
                 put.map(drop).map_err(|error| error_name(&error))
             }

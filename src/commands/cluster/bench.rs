@@ -26,7 +26,7 @@ Examples:
 
 Exit codes: 0 measured, 1 no endpoint could be reached or no request of a run succeeded, 2 usage.";
 
-/// Loads running nodes and prints rate, latency and errors. Writes keys 0000000000000000 and up.
+/// Loads running nodes and prints rate, latency and errors. Writes only keys under _bench/.
 #[derive(Debug, Parser)]
 #[command(after_help = AFTER_HELP)]
 pub struct BenchArgs {

@@ -2,6 +2,7 @@
 
 use std::process::Output;
 
+use crate::support::commands::output_of;
 use crate::support::{vaultdb, Cluster};
 use serde_json::Value;
 
@@ -65,6 +66,17 @@ fn figures_add_up_with_the_node() {
     let mixed = runs(&bench(&cluster, &[&mixed, &json[..]].concat()));
     assert_eq!(count(&mixed[0], "requests") + count(&mixed[0], "unsent"), 200, "{mixed:?}");
     assert_eq!(count(&mixed[0], "errors"), 0, "{mixed:?}");
+}
+
+#[test]
+fn no_load_writes_outside_of_its_prefix() {
+    let cluster = Cluster::start(1);
+    let flags = ["--prefill", "--keys=3", "--pairs=2", "--connections=1", "--duration=1s", "--output=json"];
+    for operation in ["put", "batch", "incr"] {
+        runs(&bench(&cluster, &[&[operation], &flags[..]].concat()));
+    }
+    let keys = output_of(&cluster, "ls");
+    assert!(keys.contains("-counter") && keys.lines().all(|key| key.starts_with("_bench/")), "{keys}");
 }
 
 /// Reads of missing keys are reported with the server's error code; if nothing succeeds, the exit code says so.
