@@ -26,7 +26,6 @@ use crate::cluster_guard::{refuse_withdrawn_lease, ClusterGuard};
 use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::dashboard::{node_report, page};
-use crate::handlers::ambiguity::{self, refuse_ambiguous};
 use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
@@ -86,7 +85,6 @@ impl Router {
         let cluster_guard = ClusterGuard::of(&http, route, &self.worker.node);
         let query = http.uri().query();
         let mut ignored = Ignored::default();
-        let has_plus = ambiguity::has_plus(query);
         let answer = async {
             refuse_foreign(&self.worker.shared, route, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
@@ -106,10 +104,6 @@ impl Router {
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
             let call = Call { http: &http, route, verb, raw_key, started, caller: &caller };
             if !verb.is_read() {
-                if has_plus {
-                    // The box keeps the futures of other requests small.
-                    Box::pin(refuse_ambiguous(&self.worker, call)).await.map_err(Problem::of_write)?;
-                }
                 return self.change(call, payload).await;
             }
             // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
@@ -130,9 +124,6 @@ impl Router {
             guard.name_cluster(response.headers_mut());
         }
         ignored.name_in(response.headers_mut());
-        if has_plus {
-            ambiguity::warn(route, verb, query, response.headers_mut());
-        }
         if over_limit.is_some() || ends_connection(&http, &caller, response.status()) {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }

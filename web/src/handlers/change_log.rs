@@ -8,7 +8,7 @@ use vaultdb_kv::{unix_ms, KeyBounds, Moment, Refusal, Revision};
 use crate::handlers::key_history::find_limit;
 use crate::problem::Problem;
 use crate::request::history_query::{find_moment, resolve_moment, Doubt, ESCAPED};
-use crate::request::query::{decode_words, find, find_bytes, find_number};
+use crate::request::query::{decode, find, find_bytes, find_number};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -16,7 +16,7 @@ pub(crate) async fn change_log(worker: &Worker, call: Call<'_>) -> Result<Reply,
     let (params, query) = (call.params()?, call.http.uri().query());
     let prefix = find_bytes(query, "prefix")?.unwrap_or_default();
     let keys = call.caller.readable_parts(&KeyBounds::prefix(&prefix))?;
-    let by = find(query, "by", |text| Ok(decode_words(text)?.into_owned()))?.unwrap_or_default();
+    let by = find(query, "by", |text| Ok(decode(text)?.into_owned()))?.unwrap_or_default();
     let filter = ChangeFilter { keys, by: (!by.is_empty()).then(|| by.clone()) };
     let since = find_moment(query, "since")?;
     let before = find_number(query, "before")?.unwrap_or(Revision::MAX);

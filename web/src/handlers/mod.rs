@@ -1,7 +1,6 @@
 //! One file per group of routes.
 
 mod admin_request;
-pub(crate) mod ambiguity;
 pub(crate) mod backup;
 mod body;
 pub(crate) mod change_log;

@@ -23,7 +23,7 @@ use crate::handlers::body::{read_body, BodyLimit, SMALL_BODY};
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
 use crate::request::key_path::percent_decode;
-use crate::request::query::{decode_words, find};
+use crate::request::query::{decode, find};
 use crate::response::reply::Reply;
 use crate::route::Route;
 use crate::worker::{Call, Worker};
@@ -92,7 +92,7 @@ pub(crate) async fn sign_in(worker: &Worker, call: Call<'_>, payload: Payload) -
 
 /// `GET /v1/users` and `GET /v1/roles`
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let after = find(call.http.uri().query(), "after", |name| Ok(decode_words(name)?.into_owned()))?;
+    let after = find(call.http.uri().query(), "after", |name| Ok(decode(name)?.into_owned()))?;
     let (all, after) = (read(worker, call).await?, after.unwrap_or_default());
     Ok(match call.route {
         Route::Users => page("users", all.users(), &after, user_view),

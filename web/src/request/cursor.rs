@@ -62,7 +62,8 @@ struct QueryFields<'a> {
     end: &'a [u8],
     separator: &'a [u8],
     text: &'a [u8],
-    other_text: &'a [u8],
+    /// This field is empty. It keeps the layout of version 2, so that a listing can continue on any node during an upgrade.
+    reserved: &'a [u8],
     ignores_case: bool,
     reverse: bool,
     keys_only: bool,
@@ -91,6 +92,9 @@ impl Cursor {
         }
         let Fields { origin, incarnation, number, query, after } =
             postcard::from_bytes(rest).map_err(|_| BadCursor::Malformed)?;
+        if query.as_ref().is_some_and(|query| !query.reserved.is_empty()) {
+            return Err(BadCursor::OtherVersion);
+        }
         Ok(Self {
             origin,
             listing: ListingId { incarnation, number },
@@ -102,14 +106,13 @@ impl Cursor {
 
 impl<'a> QueryFields<'a> {
     fn of(query: &'a ListQuery) -> Self {
-        let mut texts = query.search.iter().flat_map(Search::texts);
         Self {
             prefix: &query.prefix,
             start: &query.start,
             end: query.end.as_deref().unwrap_or_default(),
             separator: query.separator.as_deref().unwrap_or_default(),
-            text: texts.next().unwrap_or_default(),
-            other_text: texts.next().unwrap_or_default(),
+            text: query.search.as_ref().map(Search::text).unwrap_or_default(),
+            reserved: &[],
             ignores_case: query.search.as_ref().is_some_and(Search::ignores_case),
             reverse: query.reverse,
             keys_only: query.keys_only,
@@ -117,10 +120,7 @@ impl<'a> QueryFields<'a> {
     }
 
     fn bytes(&self) -> usize {
-        [self.prefix, self.start, self.end, self.separator, self.text, self.other_text]
-            .map(<[u8]>::len)
-            .iter()
-            .sum()
+        [self.prefix, self.start, self.end, self.separator, self.text].map(<[u8]>::len).iter().sum()
     }
 
     fn into_query(self) -> ListQuery {
@@ -130,8 +130,7 @@ impl<'a> QueryFields<'a> {
             start: Bytes::copy_from_slice(self.start),
             end: given(self.end).map(Bytes::copy_from_slice),
             separator: given(self.separator).map(Bytes::copy_from_slice),
-            search: given(self.text)
-                .map(|text| Search::new(text, self.ignores_case).or(given(self.other_text))),
+            search: given(self.text).map(|text| Search::new(text, self.ignores_case)),
             reverse: self.reverse,
             keys_only: self.keys_only,
             revision: None,
@@ -151,7 +150,7 @@ mod tests {
             start: "s".into(),
             end: Some("e".into()),
             separator: Some("/".into()),
-            search: Some(Search::new(b"a b", true).or(Some(b"a+b"))),
+            search: Some(Search::new(b"a b", true)),
             reverse: true,
             ..ListQuery::default()
         };

@@ -11,7 +11,7 @@ use vaultdb_kv::moment::{parse_time_zone, parse_typed};
 use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet, Moment, Revision};
 
 use crate::problem::Problem;
-use crate::request::query::{decode, decode_words, find, find_bytes, find_key};
+use crate::request::query::{decode, find, find_bytes, find_key};
 
 pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/');
 
@@ -132,21 +132,27 @@ pub(crate) fn resolve_moment(
 
 fn parse_zone(value: &str) -> Result<TimeZone, Problem> {
     parse_time_zone(&decode(value)?).ok_or_else(|| {
-        Problem::parameter("tz", "must be a time zone such as Europe/Berlin, or an offset such as -05:00")
+        Problem::parameter(
+            "tz",
+            "must be a time zone such as Europe/Berlin, or an offset such as -05:00 or %2B02:00",
+        )
     })
 }
 
 /// Without a zone, a time in the future means the current state, on which programs for release 0.3.0 may rely.
 fn parse_moment(name: &'static str, value: &str, zone: Option<&TimeZone>) -> Result<Moment, Problem> {
     let in_zone = |text: &str, zone: &TimeZone| parse_typed(text, &Timestamp::now().to_zoned(zone.clone()));
-    // A `+` is the sign of an offset, or else a space.
-    let (exact, words) = (decode(value)?, decode_words(value)?);
-    let text = if exact.parse::<Moment>().is_ok() { exact } else { words };
+    let text = decode(value)?;
     let moment = match zone {
         Some(zone) => in_zone(&text, zone),
         None => text
             .parse()
             .map_err(|reason| format!("{reason}; a local time also needs tz, such as tz=Europe/Berlin")),
     };
-    moment.map_err(|reason| Problem::parameter(name, reason))
+    let advice = if value.contains('+') {
+        "; a + in a query is a space, so send the plus of an offset as %2B"
+    } else {
+        ""
+    };
+    moment.map_err(|reason| Problem::parameter(name, reason + advice))
 }

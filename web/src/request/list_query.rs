@@ -7,7 +7,7 @@ use vaultdb_kv::{ListQuery, Revision, Search};
 use crate::problem::{Code, Problem};
 use crate::request::cursor::{BadCursor, Cursor};
 use crate::request::query::{
-    decode, find_flag, find_readings, pairs, parse_bool, parse_bytes, parse_revision, set_once,
+    decode, find_bytes, find_flag, pairs, parse_bool, parse_bytes, parse_revision, set_once,
 };
 
 /// An empty key, prefix or cursor counts as not given.
@@ -63,12 +63,12 @@ impl ListParams {
     /// Also reads the parameters of a search.
     pub(crate) fn parse_search(query: Option<&str>) -> Result<Self, Problem> {
         let params = Self::parse(query)?;
-        let text = find_readings(query, "text")?.filter(|text| !text.chosen.is_empty());
+        let text = find_bytes(query, "text")?.filter(|text| !text.is_empty());
         if text.is_none() && params.cursor.is_none() {
             return Err(Problem::parameter("text", "is required and must not be empty"));
         }
         let ignores_case = find_flag(query, "ignore_case")?;
-        let search = text.map(|text| Search::new(&text.chosen, ignores_case).or(text.other.as_deref()));
+        let search = text.map(|text| Search::new(&text, ignores_case));
         Ok(Self { search, ..params })
     }
 
@@ -163,10 +163,11 @@ mod tests {
     /// Bytes are decoded once, empty ones count as not given, and other parameters are ignored.
     #[test]
     fn reads_parameters() {
-        let params = parse("prefix=a%2F%00&start=%FF&end=b+c&reverse=true&keys_only=false&limit=7&timeout=x");
+        let params =
+            parse("prefix=a%2F%00&start=%FF&end=b+c%2B&reverse=true&keys_only=false&limit=7&timeout=x");
         let query = params.query();
         assert_eq!((&query.prefix[..], &query.start[..]), (&b"a/\0"[..], &b"\xff"[..]));
-        assert_eq!(query.end.as_deref(), Some(&b"b+c"[..]));
+        assert_eq!(query.end.as_deref(), Some(&b"b c+"[..]));
         assert!(query.reverse && !query.keys_only);
         assert_eq!(params.page_items_max().expect("within"), 7);
         let empty = parse("prefix=&start=&end=&cursor=&%6cimit=10000");

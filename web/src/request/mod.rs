@@ -6,7 +6,6 @@ pub(crate) mod json;
 pub(crate) mod key_path;
 pub(crate) mod known_parameters;
 pub(crate) mod list_query;
-pub(crate) mod plus_sign;
 pub(crate) mod preconditions;
 pub(crate) mod query;
 pub(crate) mod txn_json;

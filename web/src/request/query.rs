@@ -1,4 +1,6 @@
 //! Query parameters that many routes share.
+//!
+//! Invariant: in a query, `+` is a space, as in a form (URL standard, section 5.1).
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -11,7 +13,6 @@ use vaultdb_kv::{Consistency, Freshness, Key, LeaseId, Revision, Ttl};
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::percent_decode;
-use crate::request::plus_sign::Readings;
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 const TIMEOUT_MAX: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS_MAX);
@@ -54,15 +55,15 @@ impl Params {
                     let level = decode(value)?.parse::<Consistency>()?;
                     set_once(&mut params.consistency, "consistency", level)?;
                 }
-                "timeout" => set_once(&mut params.timeout, "timeout", parse_timeout(&decode_words(value)?)?)?,
+                "timeout" => set_once(&mut params.timeout, "timeout", parse_timeout(&decode(value)?)?)?,
                 "redirect" => set_once(&mut params.redirect, "redirect", parse_bool("redirect", value)?)?,
                 "revision" => set_once(&mut params.revision, "revision", parse_revision(value)?)?,
                 "lease" => set_once(&mut params.lease, "lease", decode(value)?.parse()?)?,
-                "ttl" => set_once(&mut params.ttl, "ttl", decode_words(value)?.parse()?)?,
+                "ttl" => set_once(&mut params.ttl, "ttl", decode(value)?.parse()?)?,
                 "verbose" => params.verbose = true,
                 "ack" => set_once(&mut params.ack, "ack", parse_ack(&decode(value)?)?)?,
                 "max_staleness" => {
-                    let staleness = parse_staleness(&decode_words(value)?)?;
+                    let staleness = parse_staleness(&decode(value)?)?;
                     set_once(&mut params.max_staleness, "max_staleness", staleness)?;
                 }
                 "min_revision" => {
@@ -109,20 +110,17 @@ pub(crate) fn set_once<T>(slot: &mut Option<T>, name: &'static str, value: T) ->
 }
 
 pub(crate) fn decode(raw: &str) -> Result<Cow<'_, str>, Problem> {
-    if !raw.contains('%') {
+    if !raw.contains(['%', '+']) {
         return Ok(Cow::Borrowed(raw));
     }
-    let text = percent_decode(raw).ok().and_then(|bytes| String::from_utf8(bytes.into()).ok());
+    let text = decode_bytes(raw).ok().and_then(|bytes| String::from_utf8(bytes.into()).ok());
     text.map(Cow::Owned)
         .ok_or_else(|| Problem::new(Code::InvalidParameter, "the query has a malformed percent-encoding"))
 }
 
-/// For a duration or a time. Forms, and the HTTP libraries of most languages, send a space as `+`.
-pub(crate) fn decode_words(raw: &str) -> Result<Cow<'_, str>, Problem> {
-    match raw.contains('+') {
-        true => Ok(Cow::Owned(decode(&raw.replace('+', " "))?.into_owned())),
-        false => decode(raw),
-    }
+/// The error is the position of a malformed escape.
+fn decode_bytes(raw: &str) -> Result<Bytes, usize> {
+    percent_decode(&raw.replace('+', " "))
 }
 
 /// Reads a whole number without a sign.
@@ -185,12 +183,9 @@ pub(crate) fn find<T>(
     Ok(found)
 }
 
-pub(crate) fn find_readings(query: Option<&str>, name: &'static str) -> Result<Option<Readings>, Problem> {
-    find(query, name, |value| Readings::parse(name, value))
-}
-
 pub(crate) fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
-    Ok(Readings::parse(name, value)?.chosen)
+    decode_bytes(value)
+        .map_err(|at| Problem::parameter(name, format!("has a malformed percent-encoding at byte {at}")))
 }
 
 /// The case does not matter, because the libraries of Python and .NET send `True`.

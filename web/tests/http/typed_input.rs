@@ -87,7 +87,7 @@ fn times_are_local_to_the_given_zone() {
     assert_eq!(age["from_ms"], age["now_ms"].as_u64().unwrap() - 300_000);
     let day = (Timestamp::now() - 48.hours()).to_zoned(TimeZone::UTC).date();
     let utc_ms = format!("{day}T23:59Z").parse::<Timestamp>().unwrap().as_millisecond();
-    for query in ["+23:59&tz=Asia/Tokyo", "%2023:59&tz=%2B09:00", "T23:59&tz=+09:00", "T23:59+09:00&tz=UTC"] {
+    for query in ["+23:59&tz=Asia/Tokyo", "%2023:59&tz=%2B09:00", "T23:59%2B09:00&tz=UTC"] {
         assert_eq!(diff(&format!("from={day}{query}")).ok()["from_ms"], utc_ms - 9 * 3_600_000, "{query}");
     }
     diff("from=yesterday+14:05&tz=UTC").ok();
@@ -96,6 +96,9 @@ fn times_are_local_to_the_given_zone() {
         ("from=9999-01-01+14:05&tz=UTC", "in the future"),
         ("from=2&to=9999-01-01T00:00Z&tz=UTC", "in the future"),
         ("from=26-12-25+21:51:07&tz=UTC", "four digits"),
+        ("from=2020-01-02T14:05:00+01:00", "%2B"),
+        ("from=2020-01-02T14:05+01:00&tz=UTC", "%2B"),
+        ("from=14:05&tz=+09:00", "%2B"),
         ("from=14:05", "needs tz"),
         ("from=14:05&tz=Mars", "Europe/Berlin"),
     ] {
