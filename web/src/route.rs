@@ -35,29 +35,29 @@ routes! {
         Delete: WriteKey (ack redirect);
     Keys "/key" [Data Traffic AuditWrites] Post: KeysOfRequest (ack redirect);
     Txn "/v1/txn" [Data Traffic AuditWrites] Post: KeysOfRequest (ack redirect);
-    Incr "/v1/incr/{key}" [Data Traffic AuditWrites StrictChanges] Post: WriteKey (by ttl redirect);
-    List "/v1/kv" [Data Traffic ReadsState AuditWrites StrictChanges Resumable]
+    Incr "/v1/incr/{key}" [Data Traffic AuditWrites] Post: WriteKey (by ttl redirect);
+    List "/v1/kv" [Data Traffic ReadsState AuditWrites Resumable]
         Get: KeysOfRequest (prefix start end limit reverse keys_only cursor revision changed_since separator),
         Delete: KeysOfRequest (prefix ack redirect);
 
     // The handlers check the owner of a lease.
     KeepAlive "/v1/leases/{id}/keepalive" [Data] Post: Identity ();
     Lease "/v1/leases/{id}" [Data AuditWrites] Get: Identity (), Delete: Identity ();
-    Leases "/v1/leases" [Data AuditWrites StrictRange] Get: ListLeases (after limit), Post: AnyWrite ();
+    Leases "/v1/leases" [Data AuditWrites] Get: ListLeases (after limit), Post: AnyWrite ();
     Lock "/v1/locks/{name}" [Data AuditWrites] Get: KeysOfRequest (), Post: KeysOfRequest (), Delete: KeysOfRequest (lease);
     Writes "/v1/writes/{term}-{log_index}" [Data ReadsState] Get: Identity ();
-    Watch "/v1/watch" [Data StrictRange Resumable] Get: KeysOfRequest (key prefix start end since until before kinds);
+    Watch "/v1/watch" [Data Resumable] Get: KeysOfRequest (key prefix start end since until before kinds);
 
-    Search "/v1/search" [Data Traffic ReadsState StrictRange Resumable]
+    Search "/v1/search" [Data Traffic ReadsState Resumable]
         Get: KeysOfRequest (text ignore_case prefix start end limit keys_only cursor revision);
-    Diff "/v1/diff" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (prefix from to after limit lines tz);
-    History "/v1/history" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (key before limit);
-    Log "/v1/log" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (prefix by since before limit tz);
-    Usage "/v1/usage" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (prefix separator sort limit window exact);
-    Undo "/v1/undo" [Data Traffic AuditChanges StrictChanges] Post: KeysOfRequest (prefix from to after pass grow_after tz);
-    Copy "/v1/copy" [Data Traffic AuditWrites StrictChanges]
+    Diff "/v1/diff" [Data Traffic ReadsState] Get: KeysOfRequest (prefix from to after limit lines tz);
+    History "/v1/history" [Data Traffic ReadsState] Get: KeysOfRequest (key before limit);
+    Log "/v1/log" [Data Traffic ReadsState] Get: KeysOfRequest (prefix by since before limit tz);
+    Usage "/v1/usage" [Data Traffic ReadsState] Get: KeysOfRequest (prefix separator sort limit window exact);
+    Undo "/v1/undo" [Data Traffic AuditChanges] Post: KeysOfRequest (prefix from to after pass grow_after tz);
+    Copy "/v1/copy" [Data Traffic AuditWrites]
         Post: KeysOfRequest (key prefix to overwrite dry_run revision after part);
-    Move "/v1/move" [Data Traffic AuditWrites StrictChanges]
+    Move "/v1/move" [Data Traffic AuditWrites]
         Post: KeysOfRequest (key prefix to overwrite dry_run revision after part);
 
     Livez "/livez" [Probe AnyHost AnyParameters] Get: Public (verbose);
@@ -68,14 +68,14 @@ routes! {
     Events "/v1/events" [Diagnostic] Get: Operator (since);
     Cluster "/v1/cluster" [Diagnostic] Get: Operator ();
     OpenApi "/openapi.json" [] Get: Public ();
-    Home "/" [] Get: Public ();
+    Home "/" [AnyParameters] Get: Public ();
 
     Snapshot "/v1/snapshot" [ReadsState AuditDownloads] Get: Operator ();
-    Compact "/v1/compact" [AuditChanges StrictChanges] Post: Compact ();
-    Config "/v1/config" [ReadsState AuditChanges StrictChanges] Get: Operator (), Post: Admin ();
-    Quotas "/v1/quotas" [ReadsState AuditChanges StrictChanges] Get: Identity (), Put: Admin (prefix), Delete: Admin (prefix);
-    Follow "/v1/follow" [Diagnostic AuditChanges StrictChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
-    FollowPromote "/v1/follow/promote" [AuditChanges StrictChanges] Post: Operator ();
+    Compact "/v1/compact" [AuditChanges] Post: Compact ();
+    Config "/v1/config" [ReadsState AuditChanges] Get: Operator (), Post: Admin ();
+    Quotas "/v1/quotas" [ReadsState AuditChanges] Get: Identity (), Put: Admin (prefix), Delete: Admin (prefix);
+    Follow "/v1/follow" [Diagnostic AuditChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
+    FollowPromote "/v1/follow/promote" [AuditChanges] Post: Operator ();
 
     Join "/join" [AuditChanges] Post: JoinOrOperator ();
     Leader "/v1/leader" [AuditChanges] Post: Operator ();
@@ -90,15 +90,15 @@ routes! {
     Token "/v1/tokens/{name}" [AuditChanges] Delete: Admin ();
     Tokens "/v1/tokens" [ReadsState AuditChanges] Get: Admin (), Post: Admin ();
     Sessions "/v1/sessions" [] Post: Public ();
-    UserPassword "/v1/users/{name}/password" [Users StrictChanges] Post: Admin ();
-    UserGrant "/v1/users/{name}/grant" [Users StrictChanges] Post: Admin ();
-    UserRevoke "/v1/users/{name}/revoke" [Users StrictChanges] Post: Admin ();
-    User "/v1/users/{name}" [Users StrictChanges] Get: AdminOrOwn (), Delete: Admin ();
-    Users "/v1/users" [Users StrictChanges] Get: Admin (after), Post: Admin ();
-    RoleGrant "/v1/roles/{name}/grant" [Users StrictChanges] Post: Admin ();
-    RoleRevoke "/v1/roles/{name}/revoke" [Users StrictChanges] Post: Admin ();
-    Role "/v1/roles/{name}" [Users StrictChanges] Get: AdminOrOwn (), Delete: Admin ();
-    Roles "/v1/roles" [Users StrictChanges] Get: Admin (after), Post: Admin ();
+    UserPassword "/v1/users/{name}/password" [Users] Post: Admin ();
+    UserGrant "/v1/users/{name}/grant" [Users] Post: Admin ();
+    UserRevoke "/v1/users/{name}/revoke" [Users] Post: Admin ();
+    User "/v1/users/{name}" [Users] Get: AdminOrOwn (), Delete: Admin ();
+    Users "/v1/users" [Users] Get: Admin (after), Post: Admin ();
+    RoleGrant "/v1/roles/{name}/grant" [Users] Post: Admin ();
+    RoleRevoke "/v1/roles/{name}/revoke" [Users] Post: Admin ();
+    Role "/v1/roles/{name}" [Users] Get: AdminOrOwn (), Delete: Admin ();
+    Roles "/v1/roles" [Users] Get: Admin (after), Post: Admin ();
 
     Unknown "unknown" [];
 }
@@ -137,11 +137,7 @@ pub(crate) enum Flag {
     AuditWrites,
     /// `GET` is audited: a backup has all data, and the cluster secret makes a node a member.
     AuditDownloads,
-    /// A change refuses every unknown parameter, which may have been meant to narrow what cannot be taken back.
-    StrictChanges,
-    /// The route refuses the parameters with which other routes select data, or it would return other data than was asked for.
-    StrictRange,
-    /// The route ignores all unknown parameters, because load balancers and scrapers add their own.
+    /// The route ignores all unknown parameters, because load balancers, scrapers and links add their own.
     AnyParameters,
     /// The route is served under any host name.
     AnyHost,

@@ -35,7 +35,7 @@ use crate::handlers::{
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
-use crate::request::known_parameters::Ignored;
+use crate::request::known_parameters::refuse_unknown;
 use crate::request::query::find_changed_since;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Media, Reply};
@@ -83,8 +83,6 @@ impl Router {
         audited.is_open = caller.is_trusted();
         let over_limit = http.extensions().get::<Overload>().copied();
         let cluster_guard = ClusterGuard::of(&http, route, &self.worker.node);
-        let query = http.uri().query();
-        let mut ignored = Ignored::default();
         let answer = async {
             refuse_foreign(&self.worker.shared, route, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
@@ -99,7 +97,7 @@ impl Router {
                 signed_in?;
                 authorize(&self.worker, &caller, access, raw_key)?;
                 self.worker.check_serves(route)?;
-                Ignored::find(route, verb, query).map(|found| ignored = found)
+                refuse_unknown(route, verb, http.uri().query())
             };
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
             let call = Call { http: &http, route, verb, raw_key, started, caller: &caller };
@@ -123,7 +121,6 @@ impl Router {
         if let Some(guard) = cluster_guard.filter(|_| !caller.is_anonymous()) {
             guard.name_cluster(response.headers_mut());
         }
-        ignored.name_in(response.headers_mut());
         if over_limit.is_some() || ends_connection(&http, &caller, response.status()) {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }

@@ -1,4 +1,4 @@
-//! What a client sends, read strictly: a parameter is honoured in full, refused, or named as ignored.
+//! What a client sends, read strictly: a parameter is honoured in full, or refused.
 
 pub(crate) mod cursor;
 pub(crate) mod history_query;

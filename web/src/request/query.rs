@@ -94,12 +94,10 @@ impl Params {
 
 /// The parameters of a query in their order, with decoded names and encoded values.
 pub(crate) fn pairs(query: Option<&str>) -> impl Iterator<Item = Result<(Cow<'_, str>, &str), Problem>> {
-    raw_pairs(query).map(|(name, value)| Ok((decode(name)?, value)))
-}
-
-pub(crate) fn raw_pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
     let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+    pairs
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        .map(|(name, value)| Ok((decode(name)?, value)))
 }
 
 pub(crate) fn set_once<T>(slot: &mut Option<T>, name: &'static str, value: T) -> Result<(), Problem> {

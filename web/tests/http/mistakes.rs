@@ -3,16 +3,19 @@
 use crate::server::TestServer;
 
 #[test]
-fn parameters_that_must_not_be_ignored_are_refused() {
+fn an_unknown_parameter_is_named_with_what_to_do_instead() {
     let server = TestServer::start();
     server.put("/v1/kv/a", "old").ok();
     for (method, target, expected) in [
         ("PUT", "/v1/kv/a?cas=0", ["\"cas\"", "If-None-Match"]),
-        ("PUT", "/v1/kv/a?acquire=", ["\"acquire\"", "for locks, use /v1/locks/{name}"]),
+        ("PUT", "/v1/kv/a?if_absent=true", ["\"if_absent\"", "If-None-Match"]),
+        ("PUT", "/v1/kv/a?id=2", ["\"id\"", "%3F"]),
+        ("PUT", "/v1/kv/a?_=1", ["\"_\"", "accepts ack"]),
+        ("PUT", "/v1/kv/a?consistency=stale", ["\"consistency\"", "accepts ack"]),
         ("POST", "/key?timeout=1s&%74tl=5s", ["\"ttl\"", "POST /key"]),
-        ("PUT", "/v1/kv/a?x=1&revision=9", ["\"revision\"", "PUT /v1/kv/{key}"]),
+        ("PUT", "/v1/kv/a?revision=9", ["\"revision\"", "PUT /v1/kv/{key}"]),
         ("PUT", "/v1/kv/a?prevValue=old", ["\"prevValue\"", "If-Match"]),
-        ("DELETE", "/v1/kv/a?recurse", ["\"recurse\"", "?prefix="]),
+        ("GET", "/v1/kv/a?recurse", ["\"recurse\"", "?prefix="]),
         ("GET", "/v1/kv?prefx=b", ["\"prefx\"", "accepts prefix"]),
         ("DELETE", "/v1/kv?prefix=a&limit=0", ["\"limit\"", "DELETE /v1/kv"]),
     ] {
@@ -26,28 +29,25 @@ fn parameters_that_must_not_be_ignored_are_refused() {
 }
 
 #[test]
-fn harmless_parameters_are_ignored_and_named() {
+fn only_probes_metrics_and_the_page_ignore_unknown_parameters() {
     let server = TestServer::start();
-    for (method, target, status, named) in [
-        ("PUT", "/v1/kv/a?min_revision=9&consistency=stale", 200, Some("min_revision, consistency")),
-        ("GET", "/key/a?_=1735000000", 200, Some("_")),
-        ("GET", "/key/a?consistency=stale", 200, None),
-        ("GET", "/key/b?ack=leader&limit=x", 404, Some("ack, limit")),
-        ("GET", "/status?x=1&pretty", 200, Some("x, pretty")),
-        ("GET", "/?utm=1", 200, Some("utm")),
-        ("GET", "/metrics?from=balancer", 200, Some("from")),
-    ] {
-        let answer = server.call(method, target, "", (method == "PUT").then_some(&b"v"[..]));
-        assert_eq!((answer.status, answer.header("vault-ignored-parameters")), (status, named), "{target}");
+    let document = server.get("/openapi.json").ok();
+    for (pattern, operations) in document["paths"].as_object().unwrap() {
+        let target = pattern.replace(['{', '}'], "") + "?harmless=1";
+        let is_lenient = ["/livez", "/readyz", "/metrics", "/"].contains(&pattern.as_str());
+        for method in operations.as_object().unwrap().keys().filter(|name| *name != "parameters") {
+            let answer = server.call(&method.to_uppercase(), &target, "", None);
+            let is_refused = answer.status == 400 && answer.text().contains("unknown query parameter");
+            assert_eq!(is_refused, !is_lenient, "{method} {target}: {answer:?}");
+        }
     }
 }
 
 #[test]
-fn probes_and_metrics_ignore_unknown_parameters() {
+fn a_read_ignores_the_cache_buster() {
     let server = TestServer::start();
-    for path in ["/livez", "/readyz", "/metrics"] {
-        assert_ne!(server.get(&format!("{path}?from=balancer")).status, 400, "{path}");
-    }
+    server.put("/v1/kv/a", "1").ok();
+    assert_eq!(server.get("/key/a?_=1735000000").ok()["a"], "1");
 }
 
 #[test]
