@@ -200,6 +200,11 @@ impl Cluster {
         self.nodes.write(Request::new(Method::DELETE, KEYS).query("prefix", prefix)).await
     }
 
+    /// Deletes all keys of the cluster in one atomic write.
+    pub async fn delete_all(&self) -> Result<DeletedKeys, WriteError> {
+        self.nodes.write(Request::new(Method::DELETE, KEYS).query("all", "true")).await
+    }
+
     /// A comparison that does not hold is not an error: see [`TxnResponse::succeeded`].
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, WriteError> {
         self.nodes.write(Request::post("/v1/txn", txn)).await
@@ -261,10 +266,16 @@ impl Cluster {
         Diff::begin(&self.nodes, self.with_consistency(request)).await
     }
 
-    /// Takes the keys that begin with `prefix` back from one revision to an earlier one. [`Diff::revisions`] has those of times.
+    /// Takes the keys that begin with `prefix`, which must not be empty, back from one revision to an earlier one. [`Diff::revisions`]
+    /// has those of times.
     pub fn undo(&self, prefix: impl AsRef<[u8]>, Revisions { from, to }: Revisions) -> Undo {
         let request = Request::new(Method::POST, format!("/v1/undo?from={from}&to={to}"));
         Undo::new(&self.nodes, request.query("prefix", prefix))
+    }
+
+    /// Like [`Cluster::undo`], for all keys of the cluster.
+    pub fn undo_all(&self, Revisions { from, to }: Revisions) -> Undo {
+        Undo::new(&self.nodes, Request::new(Method::POST, format!("/v1/undo?from={from}&to={to}&all=true")))
     }
 
     /// Returns the latest versions of a key before a revision. `limit` is their maximum number, and may be up to 1,000.

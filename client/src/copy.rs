@@ -53,6 +53,9 @@ pub enum Shortfall {
     /// This many keys are not accounted for, and the node cannot tell what has become of them.
     #[error("the target may lack {}, moved, deleted or expired meanwhile: {}", count_keys(*.0), CHECK_TARGET)]
     Unaccounted(u64),
+    /// This many keys were left out because they have a lease, and [`Copying::skip_leased`] was not called.
+    #[error("the target lacks {} with a lease, because such keys stay where they are", count_keys(*.0))]
+    Leased(u64),
 }
 
 const CHECK_TARGET: &str = "check the target before you use it";
@@ -75,6 +78,7 @@ pub struct Copying {
     kind: CopyKind,
     keys: u64,
     revision: Revision,
+    skips_leased: bool,
     next: Option<String>,
     /// Whether an earlier attempt of the next batch may take effect.
     is_uncertain: bool,
@@ -108,7 +112,21 @@ impl Copying {
         let CopyReport { keys, revision, next, .. } = nodes.read_json(request).await?;
         // The report's own revision is a later one if other clients wrote during the check.
         let revision = next.as_deref().and_then(first_revision).unwrap_or(revision);
-        Ok(Self { nodes: nodes.clone(), kind, keys, revision, next, is_uncertain: false, sums: None })
+        Ok(Self {
+            nodes: nodes.clone(),
+            kind,
+            keys,
+            revision,
+            skips_leased: false,
+            next,
+            is_uncertain: false,
+            sums: None,
+        })
+    }
+
+    /// Lets the copy or move succeed although it leaves out the keys that have a lease.
+    pub fn skip_leased(self) -> Self {
+        Self { skips_leased: true, ..self }
     }
 
     /// The number of keys at the source.
@@ -129,7 +147,7 @@ impl Copying {
     pub async fn advance(&mut self) -> Result<Option<CopyReport>, WriteError> {
         if let Some(shortfall) = self.shortfall() {
             let problem = match shortfall {
-                Shortfall::Overtaken | Shortfall::Missing(_) => {
+                Shortfall::Overtaken | Shortfall::Missing(_) | Shortfall::Leased(_) => {
                     ErrorKind::problem(409, "conflict", shortfall)
                 }
                 Shortfall::Unaccounted(_) => ErrorKind::problem(410, "compacted", shortfall),
@@ -164,11 +182,11 @@ impl Copying {
             return None;
         }
         match missing {
-            Some(0) => None,
-            Some(missing) => Some(Shortfall::Missing(missing)),
+            Some(missing @ 1..) => Some(Shortfall::Missing(missing)),
             // The batches count no key that was created after the dry run, so equal counts prove that none is missing.
-            None if keys + leased >= self.keys => None,
-            None => Some(Shortfall::Unaccounted(self.keys - keys - leased)),
+            None if keys + leased < self.keys => Some(Shortfall::Unaccounted(self.keys - keys - leased)),
+            _ if leased > 0 && !self.skips_leased => Some(Shortfall::Leased(leased)),
+            _ => None,
         }
     }
 }

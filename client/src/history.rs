@@ -11,7 +11,7 @@ use crate::failover::Failover;
 use crate::item::{key_field, Versioned};
 use crate::request::Request;
 
-/// A key with different values in two states. `None` means that it does not exist.
+/// A key with different values in two states, or a lease in only one. `None` means that it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyDiff {
     #[serde(flatten, with = "key_field")]
@@ -21,7 +21,7 @@ pub struct KeyDiff {
 }
 
 impl KeyDiff {
-    /// Whether the key has a lease in one of the states. An undo leaves it alone.
+    /// Whether the key has a lease in one of the states.
     pub fn is_leased(&self) -> bool {
         self.before.iter().chain(&self.after).any(|state| state.lease.is_some())
     }
@@ -126,7 +126,7 @@ pub struct UndoReport {
     pub parts: Vec<UndoPart>,
     /// Keys that had their old value again, for example from an attempt whose answer was lost.
     pub already_undone: u64,
-    /// Keys that were left alone, because they have a lease at one of the two revisions.
+    /// Keys that [`Undo::skip_leased`] has left alone.
     pub leased: u64,
     /// The undo of this undo. `None` if there was nothing to undo.
     pub revert: Option<Revisions>,
@@ -166,6 +166,12 @@ pub struct Undo {
 impl Undo {
     pub(crate) fn new(nodes: &Failover, request: Request) -> Self {
         Self { nodes: nodes.clone(), next: Some(request), is_uncertain: false }
+    }
+
+    /// Leaves out the keys that had a lease at the earlier revision, or were created with one. Without this, the undo stops at such a
+    /// key with the code `conflict`.
+    pub fn skip_leased(self) -> Self {
+        Self { next: self.next.map(|request| request.query("skip_leased", "true")), ..self }
     }
 
     /// Applies the next parts. `None` once the undo is complete.

@@ -48,13 +48,26 @@ impl Quotas {
         self.nodes.read_json(self.listing.clone()).await
     }
 
-    /// Replaces both limits of the prefix.
+    /// Replaces both limits of the prefix, which must not be empty.
     pub async fn set(&self, prefix: &str, quota: Quota) -> Result<QuotaChanged, WriteError> {
-        let body = serde_json::to_vec(&quota).expect("numbers are always JSON");
-        self.nodes.write_once(Request::json(Method::PUT, QUOTAS, body).query("prefix", prefix)).await
+        self.nodes.write_once(set_request(quota).query("prefix", prefix)).await
+    }
+
+    /// Replaces both limits of all keys together. The list shows this quota with an empty prefix.
+    pub async fn set_for_all_keys(&self, quota: Quota) -> Result<QuotaChanged, WriteError> {
+        self.nodes.write_once(set_request(quota).query("all", "true")).await
     }
 
     pub async fn remove(&self, prefix: &str) -> Result<QuotaChanged, WriteError> {
         self.nodes.write_once(Request::new(Method::DELETE, QUOTAS).query("prefix", prefix)).await
     }
+
+    /// Removes the quota of [`Quotas::set_for_all_keys`], and no other.
+    pub async fn remove_for_all_keys(&self) -> Result<QuotaChanged, WriteError> {
+        self.nodes.write_once(Request::new(Method::DELETE, QUOTAS).query("all", "true")).await
+    }
+}
+
+fn set_request(quota: Quota) -> Request {
+    Request::json(Method::PUT, QUOTAS, serde_json::to_vec(&quota).expect("numbers are always JSON"))
 }

@@ -90,8 +90,13 @@ impl Operation {
         )
     }
 
+    /// A node refuses an empty prefix: see [`Operation::delete_all`].
     pub fn delete(keys: Keys) -> Self {
         Self::named("delete", keys.0)
+    }
+
+    pub fn delete_all() -> Self {
+        Self::named("delete", Object::default().with("all", true))
     }
 
     pub fn get(keys: Keys) -> Self {

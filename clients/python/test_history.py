@@ -50,6 +50,25 @@ class History(unittest.TestCase):
         db = client(NODE)
         db.put("spared", "")
         self.assertRaises(vaultdb.NotApplied, db.delete_prefix, "")
+        self.assertRaises(vaultdb.NotApplied, db.undo, "", 1)
+        self.assertRaises(vaultdb.NotApplied, db.txn, {"then": [{"delete": {"prefix": b""}}]})
         self.assertRaises(TypeError, db.undo, None, 1)
         self.assertRaises(vaultdb.NotApplied, db.undo, "spared", "0027-01-01T00:00:00Z")
         self.assertIsNotNone(db.get("spared"))
+
+    def test_all_keys_are_deleted_and_brought_back_by_calls_of_their_own(self) -> None:
+        db = client(NODE)
+        before = db.put("everything", "1")
+        self.assertGreater(db.delete_all(), 0)
+        self.assertEqual(list(db.items()), [])
+        db.undo_all(before, skip_leased=True)
+        self.assertIsNotNone(db.get("everything"))
+
+    def test_a_key_with_a_lease_is_left_out_only_if_asked(self) -> None:
+        db = client(NODE)
+        before = db.put("mixed/plain", "1")
+        db.put("mixed/session", "1", ttl=60)
+        self.assertRaisesRegex(vaultdb.NotApplied, "skip_leased", db.undo, "mixed/", before)
+        self.assertEqual(db.undo("mixed/", before, skip_leased=True).leased, 1)
+        self.assertRaisesRegex(vaultdb.Error, "skip_leased", db.copy, "mixed/", "partial/", prefix=True)
+        self.assertEqual(db.move("mixed/", "moved/", prefix=True, skip_leased=True), 1)

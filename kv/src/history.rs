@@ -49,7 +49,7 @@ pub struct KeyEvents {
     pub next: Revision,
 }
 
-/// A key that has different values at two revisions. `None` means that it does not exist.
+/// A key that has different values at two revisions, or a lease at only one. `None` means that it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     pub key: Key,

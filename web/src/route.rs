@@ -38,7 +38,7 @@ routes! {
     Incr "/v1/incr/{key}" [Data Traffic AuditWrites] Post: WriteKey (by ttl redirect);
     List "/v1/kv" [Data Traffic ReadsState AuditWrites Resumable]
         Get: KeysOfRequest (prefix start end limit reverse keys_only cursor revision changed_since separator),
-        Delete: KeysOfRequest (prefix ack redirect);
+        Delete: KeysOfRequest (prefix all ack redirect);
 
     // The handlers check the owner of a lease.
     KeepAlive "/v1/leases/{id}/keepalive" [Data] Post: Identity ();
@@ -54,7 +54,7 @@ routes! {
     History "/v1/history" [Data Traffic ReadsState] Get: KeysOfRequest (key before limit);
     Log "/v1/log" [Data Traffic ReadsState] Get: KeysOfRequest (prefix by since before limit tz);
     Usage "/v1/usage" [Data Traffic ReadsState] Get: KeysOfRequest (prefix separator sort limit window exact);
-    Undo "/v1/undo" [Data Traffic AuditChanges] Post: KeysOfRequest (prefix from to after pass grow_after tz);
+    Undo "/v1/undo" [Data Traffic AuditChanges] Post: KeysOfRequest (prefix all from to skip_leased after pass grow_after tz);
     Copy "/v1/copy" [Data Traffic AuditWrites]
         Post: KeysOfRequest (key prefix to overwrite dry_run revision after part);
     Move "/v1/move" [Data Traffic AuditWrites]
@@ -73,7 +73,7 @@ routes! {
     Snapshot "/v1/snapshot" [ReadsState AuditDownloads] Get: Operator ();
     Compact "/v1/compact" [AuditChanges] Post: Compact ();
     Config "/v1/config" [ReadsState AuditChanges] Get: Operator (), Post: Admin ();
-    Quotas "/v1/quotas" [ReadsState AuditChanges] Get: Identity (), Put: Admin (prefix), Delete: Admin (prefix);
+    Quotas "/v1/quotas" [ReadsState AuditChanges] Get: Identity (), Put: Admin (prefix all), Delete: Admin (prefix all);
     Follow "/v1/follow" [Diagnostic AuditChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
     FollowPromote "/v1/follow/promote" [AuditChanges] Post: Operator ();
 

@@ -49,6 +49,8 @@ pub enum UndoOutcome {
     Reordered,
     /// Somebody has changed a key since. The key is unknown if it changed during each attempt.
     Conflict(Option<Key>),
+    /// This key cannot be undone because of a lease, and the caller has not asked to skip such keys.
+    Leased(Key),
 }
 
 #[derive(Debug, Clone)]
@@ -57,6 +59,7 @@ pub struct Undo {
     from: Revision,
     to: Revision,
     cursor: UndoCursor,
+    skips_leased: bool,
     /// Whether a plan reads its keys as they are now. After a batch without changed keys, that is left to the guards.
     looks_up: bool,
 }
@@ -72,13 +75,23 @@ struct Plan {
 }
 
 impl Undo {
-    pub fn new(keys: KeyBounds, from: Revision, to: Revision, cursor: UndoCursor) -> Self {
+    pub fn new(
+        keys: KeyBounds,
+        from: Revision,
+        to: Revision,
+        cursor: UndoCursor,
+        skips_leased: bool,
+    ) -> Self {
         assert!(to <= from, "an undo leads back");
-        Self { keys, from, to, cursor, looks_up: true }
+        Self { keys, from, to, cursor, skips_leased, looks_up: true }
     }
 
     pub fn cursor(&self) -> &UndoCursor {
         &self.cursor
+    }
+
+    pub fn skips_leased(&self) -> bool {
+        self.skips_leased
     }
 
     /// Plans and writes the next batch. `reserve` is asked for the memory that its transaction takes.
@@ -99,7 +112,7 @@ impl Undo {
             let Plan { batch, already_undone, leased, last_key, has_more } =
                 match planned.await.map_err(TxnError::from)? {
                     Ok(plan) => plan,
-                    Err(changed) => return Ok(UndoOutcome::Conflict(Some(changed))),
+                    Err(obstacle) => return Ok(obstacle),
                 };
             let (restored, deleted) = count_writes(batch.changes());
             let txn = batch.into_txn();
@@ -142,8 +155,8 @@ impl Undo {
         !has_more
     }
 
-    /// The inner error is a key that somebody has changed since.
-    fn plan(&self, history: &History<'_>) -> Result<Result<Plan, Key>, ReadFailure> {
+    /// The inner error names a key that cannot be undone.
+    fn plan(&self, history: &History<'_>) -> Result<Result<Plan, UndoOutcome>, ReadFailure> {
         let (differences, has_more) = self.next_differences(history, STEPS_MAX)?;
         let mut plan = Plan { has_more, ..Plan::default() };
         for difference in differences {
@@ -152,6 +165,9 @@ impl Undo {
             if !self.cursor.pass.takes(size(after), size(before)) {
                 // The other pass counts this key.
             } else if is_leased(&difference) {
+                if !self.skips_leased {
+                    return Ok(Err(UndoOutcome::Leased(difference.key)));
+                }
                 plan.leased += 1;
             } else {
                 let action = Action::restore(before.as_ref().map(|old| old.value.clone()));
@@ -160,7 +176,7 @@ impl Undo {
                     Progress::Open if plan.batch.try_add(std::slice::from_ref(&change)) => {}
                     Progress::Open => return Ok(Ok(Plan { has_more: true, ..plan })),
                     Progress::Done => plan.already_undone += 1,
-                    Progress::Conflict => return Ok(Err(difference.key)),
+                    Progress::Conflict => return Ok(Err(UndoOutcome::Conflict(Some(difference.key)))),
                 }
             }
             plan.last_key = Some(difference.key);
@@ -218,8 +234,9 @@ impl Undo {
 }
 
 /// Restoring such a key could bring back a lock of a dead client, and deleting it would take one from a live client.
+/// A key that was permanent before is no lock, so it gets that state back.
 fn is_leased(Difference { before, after, .. }: &Difference) -> bool {
-    before.iter().chain(after).any(|state| state.lease.is_some())
+    before.as_ref().or(after.as_ref()).is_some_and(|state| state.lease.is_some())
 }
 
 fn size(state: &Option<Versioned>) -> Option<usize> {

@@ -8,7 +8,7 @@ from ._transport import Request
 from ._types import Error, NotApplied, OutcomeUnknown, Undone
 
 
-async def copy(nodes: Nodes, path: str) -> int:
+async def copy(nodes: Nodes, path: str, skip_leased: bool) -> int:
     """Copies or moves keys. It fails if a key that the source had at the start is missing, or if the node cannot tell."""
     is_move = path.startswith("/v1/move")
     # The dry run names the request for the first batch. Unlike one that the client composes, that can be repeated safely.
@@ -37,16 +37,20 @@ async def copy(nodes: Nodes, path: str) -> int:
         raise Error(f"{done}, and the node cannot tell what has become of the others: check the target before you use it", "compacted")
     if missing:
         raise Error(f"{done}, because another client has moved or deleted {missing}: check the target before you use it", "conflict")
+    if leased and not skip_leased:
+        raise Error(f"{done}, because {leased} with a lease stay where they are: to accept that, pass skip_leased=True", "conflict")
     return keys
 
 
-async def undo(nodes: Nodes, prefix: str | bytes, to: int | str | timedelta) -> Undone:
+async def undo(nodes: Nodes, prefix: bytes | None, to: int | str | timedelta, skip_leased: bool) -> Undone:
+    """Without a prefix, it undoes all keys."""
     # A diff turns the time into revisions. Only with those does a repeated request leave newer writes alone.
     query = with_query("/v1/diff", prefix=prefix, limit=1, consistency="linearizable", **{"from": to})
     span = (await nodes.request(Request("GET", query))).json()
     if span.get("from_ms") == 0:
         raise NotApplied(f"{to} is not after 1970-01-01: check the year", "invalid_parameter")
-    path = with_query("/v1/undo", prefix=prefix, to=span["from"], **{"from": span["to"]})
+    flags = {name: True for name, is_set in [("all", prefix is None), ("skip_leased", skip_leased)] if is_set}
+    path = with_query("/v1/undo", prefix=prefix, to=span["from"], **{"from": span["to"]}, **flags)
     restored = deleted = already_undone = leased = 0
     is_in_doubt = False
     while path:

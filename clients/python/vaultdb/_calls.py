@@ -101,6 +101,11 @@ class Calls(BaseClient):
         answer = await self._nodes.request(Request("DELETE", with_query("/v1/kv", prefix=to_bytes(prefix)), write_headers()))
         return int(answer.json()["deleted"])
 
+    async def delete_all(self) -> int:
+        """Deletes all keys of the cluster in one write, and returns their number."""
+        answer = await self._nodes.request(Request("DELETE", with_query("/v1/kv", all=True), write_headers()))
+        return int(answer.json()["deleted"])
+
     async def txn(self, transaction: dict[str, Any]) -> dict[str, Any]:
         """Takes and returns the JSON of `POST /v1/txn`. A comparison that does not hold is no error: see "succeeded"."""
         answer = await self._nodes.request(Request("POST", "/v1/txn", write_headers(), json.dumps(as_json(transaction)).encode()))
@@ -138,22 +143,36 @@ class Calls(BaseClient):
         """The revisions that changed these keys, newest first. `since` is a revision, a time, or an age such as "10m"."""
         return Pages(Chain(self._nodes, with_query("/v1/log", prefix=prefix, by=by, since=since), "entries").next_page, to_change)
 
-    async def undo(self, prefix: str | bytes, to: int | str | timedelta) -> Undone:
-        """Takes the keys that begin with `prefix` back to a revision, a time, or an age such as "10m". Many keys take several writes."""
-        return await _bulk.undo(self._nodes, to_bytes(prefix), to)
+    async def undo(self, prefix: str | bytes, to: int | str | timedelta, *, skip_leased: bool = False) -> Undone:
+        """Takes the keys that begin with `prefix` back to a revision, a time, or an age such as "10m". Many keys take several writes.
 
-    async def copy(self, source: str | bytes, target: str | bytes, *, prefix: bool = False, overwrite: bool = False) -> int:
-        """Returns the number of keys. More than 128 take several writes; after an error, the same call does the rest."""
+        An empty prefix is refused. Without `skip_leased`, it raises `Error` at a key that had a lease then, or was created with one.
+        """
+        return await _bulk.undo(self._nodes, to_bytes(prefix), to, skip_leased)
+
+    async def undo_all(self, to: int | str | timedelta, *, skip_leased: bool = False) -> Undone:
+        """Like `undo`, for all keys of the cluster."""
+        return await _bulk.undo(self._nodes, None, to, skip_leased)
+
+    async def copy(
+        self, source: str | bytes, target: str | bytes, *, prefix: bool = False, overwrite: bool = False, skip_leased: bool = False
+    ) -> int:
+        """Returns the number of keys. More than 128 take several writes; after an error, the same call does the rest.
+
+        Keys with a lease are left out, and without `skip_leased`, it then raises `Error`.
+        """
         path = with_query("/v1/copy", **{"prefix" if prefix else "key": source}, to=target, overwrite=overwrite)
-        return await _bulk.copy(self._nodes, path)
+        return await _bulk.copy(self._nodes, path, skip_leased)
 
-    async def move(self, source: str | bytes, target: str | bytes, *, prefix: bool = False, overwrite: bool = False) -> int:
+    async def move(
+        self, source: str | bytes, target: str | bytes, *, prefix: bool = False, overwrite: bool = False, skip_leased: bool = False
+    ) -> int:
         """Like `copy`, but each key leaves the source in the write that brings it to the target.
 
         It raises `Error` if another client has removed a key before its turn, or if the node cannot tell.
         """
         path = with_query("/v1/move", **{"prefix" if prefix else "key": source}, to=target, overwrite=overwrite)
-        return await _bulk.copy(self._nodes, path)
+        return await _bulk.copy(self._nodes, path, skip_leased)
 
     async def grant_lease(self, ttl: Duration) -> str:
         """Returns the id of a lease that ends after `ttl` seconds without a `keep_alive`."""

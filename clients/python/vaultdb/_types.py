@@ -63,5 +63,5 @@ class Undone(NamedTuple):
     restored: int
     deleted: int
     already_undone: int  # These keys had their earlier value, for example from an attempt whose response was lost.
-    leased: int  # These keys were skipped.
+    leased: int  # `skip_leased` has left these keys alone.
     revision_before: int  # An undo to this revision takes this one back.

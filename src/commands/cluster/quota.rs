@@ -1,14 +1,13 @@
 //! `vaultdb quota`.
 
 use clap::{ArgGroup, Args, Subcommand};
-use vaultdb_client::{Cluster, Quota, QuotaUsage};
-use vaultdb_kv::access::pattern_warning;
+use vaultdb_client::{Cluster, Quota, QuotaUsage, WriteError};
 use vaultdb_kv::quota::Forecast;
 use vaultdb_kv::units::{parse_size, show_size};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{remark, show_key};
-use crate::commands::prefix::PrefixArgs;
+use crate::commands::output::show_key;
+use crate::commands::prefix::{find_doubt, warn_and_ask, PrefixOrAll};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -24,22 +23,25 @@ pub struct QuotaArgs {
 enum Action {
     /// Lists the quotas and how much of each is used; this is the default.
     List,
-    /// Sets or replaces the quota of a prefix.
+    /// Sets or replaces the quota of a prefix, or of all keys together.
     #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
     Set {
         #[command(flatten)]
-        prefix: PrefixArgs,
+        prefix: PrefixOrAll,
         /// The maximum size of keys and values, such as 1GiB
         #[arg(long, value_name = "SIZE", group = "limits", value_parser = parse_size)]
         bytes: Option<u64>,
         /// The maximum number of keys
         #[arg(long, value_name = "N", group = "limits")]
         keys: Option<u64>,
+        /// Go on although the prefix looks like a mistake
+        #[arg(long)]
+        yes: bool,
     },
-    /// Removes the quota of a prefix.
+    /// Removes the quota of a prefix, or that of all keys together.
     Remove {
         #[command(flatten)]
-        prefix: PrefixArgs,
+        prefix: PrefixOrAll,
     },
 }
 
@@ -51,17 +53,25 @@ impl QuotaArgs {
                 let list = quotas.list().await?;
                 output.print(&describe(&list.quotas), &list)
             }
-            Action::Set { prefix, bytes, keys } => {
+            Action::Set { prefix, bytes, keys, yes } => {
                 let (prefix, quota) = (as_text(&prefix)?, Quota { bytes_max: bytes, keys_max: keys });
-                pattern_warning(prefix).inspect(|warning| remark(warning));
-                output.print(
-                    &format!("the quota of {} is {quota}", show_prefix(prefix)),
-                    &quotas.set(prefix, quota).await?,
-                )
+                warn_and_ask(
+                    find_doubt(&[cluster], prefix.as_bytes()).await.map_err(WriteError::NotApplied)?,
+                    yes,
+                )?;
+                let changed = match prefix {
+                    "" => quotas.set_for_all_keys(quota).await?,
+                    _ => quotas.set(prefix, quota).await?,
+                };
+                output.print(&format!("the quota of {} is {quota}", show_prefix(prefix)), &changed)
             }
             Action::Remove { prefix } => {
                 let prefix = as_text(&prefix)?;
-                match (quotas.remove(prefix).await?, show_prefix(prefix)) {
+                let changed = match prefix {
+                    "" => quotas.remove_for_all_keys().await?,
+                    _ => quotas.remove(prefix).await?,
+                };
+                match (changed, show_prefix(prefix)) {
                     (changed, name) if changed.existed => {
                         output.print(&format!("removed the quota of {name}"), &changed)
                     }
@@ -85,8 +95,8 @@ pub async fn forecast(cluster: &Cluster) -> Forecast {
     forecast
 }
 
-fn as_text(prefix: &PrefixArgs) -> Result<&str, Failure> {
-    str::from_utf8(prefix.required()?).map_err(|_| Failure::usage("the prefix of a quota must be UTF-8"))
+fn as_text(prefix: &PrefixOrAll) -> Result<&str, Failure> {
+    str::from_utf8(prefix.get()?).map_err(|_| Failure::usage("the prefix of a quota must be UTF-8"))
 }
 
 pub fn describe(quotas: &[QuotaUsage]) -> String {

@@ -4,19 +4,19 @@ use std::fmt;
 
 use clap::Args;
 use serde_json::json;
-use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, WriteError};
+use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, Item, RequestError, WriteError};
 use vaultdb_kv::Key;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
 use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
-use crate::commands::prefix::{find_neighbors, warn_and_ask};
+use crate::commands::prefix::{find_doubt, warn_and_ask};
 use crate::commands::progress;
 use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
 Up to 128 keys and 4 MiB are one atomic write. If a larger one is interrupted, run the same command again.
-Keys with a lease stay where they are. The command fails if another client removes a key before its turn.";
+The command fails if another client removes a key before its turn.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
@@ -33,10 +33,13 @@ pub struct CopyArgs {
     /// Replace keys that have another value
     #[arg(long)]
     overwrite: bool,
+    /// Go on although keys with a lease stay where they are
+    #[arg(long)]
+    skip_leased: bool,
     /// Only check, and show the new names
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask about names that look like a mistake, even on a terminal
+    /// Go on although the names look like a mistake
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -76,7 +79,8 @@ impl CopyArgs {
         }
         self.transfer(copying, Verb::Moved).await?;
         // The move is done, so the command succeeds even if this read fails.
-        if self.prefix && has_unleased_key(cluster, &self.source).await.unwrap_or(false) {
+        let is_movable = |item: &Item| item.lease.is_none();
+        if self.prefix && matches!(find_key(cluster, &self.source, is_movable).await, Ok(Some(_))) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
         }
         Ok(())
@@ -86,7 +90,7 @@ impl CopyArgs {
         CopyOptions { prefix: self.prefix, overwrite: self.overwrite }
     }
 
-    /// Explains a refusal, and asks about names that look like a mistake.
+    /// Explains a refusal, and stops at keys with a lease and at names that look like a mistake.
     async fn confirm(
         &self,
         cluster: &Cluster,
@@ -94,13 +98,28 @@ impl CopyArgs {
     ) -> Result<Copying, Failure> {
         let copying = begun.map_err(|error| self.explain(WriteError::NotApplied(error)))?;
         let source = self.source.as_bytes();
-        let neighbors = if self.prefix { find_neighbors(cluster, source).await } else { Ok(None) };
+        if self.prefix && !self.skip_leased && !self.dry_run {
+            self.refuse_leased(cluster).await?;
+        }
+        let doubt = if self.prefix { find_doubt(&[cluster], source).await } else { Ok(None) };
         let odd_name = name_warning(source, self.target.as_bytes(), self.prefix);
         warn_and_ask(
-            neighbors.map_err(WriteError::NotApplied)?.into_iter().chain(odd_name),
+            doubt.map_err(WriteError::NotApplied)?.into_iter().chain(odd_name),
             self.yes || self.dry_run,
         )?;
-        Ok(copying)
+        Ok(if self.skip_leased { copying.skip_leased() } else { copying })
+    }
+
+    /// The batches would find a key with a lease only after they have changed others.
+    async fn refuse_leased(&self, cluster: &Cluster) -> Result<(), Failure> {
+        let found = find_key(cluster, &self.source, |item| item.lease.is_some()).await;
+        match found.map_err(WriteError::NotApplied)? {
+            None => Ok(()),
+            Some(Item { key, .. }) => Err(Failure::Other(format!(
+                "not applied: {} has a lease, so it must stay where it is: to take the other keys, add --skip-leased",
+                show_key(&key)
+            ))),
+        }
     }
 
     /// Writes all batches, and prints the sum of their reports.
@@ -184,15 +203,19 @@ impl CopyArgs {
     }
 }
 
-/// Reads the whole folder if all its keys have leases.
-async fn has_unleased_key(cluster: &Cluster, folder: &Key) -> Result<bool, RequestError> {
+/// Returns the first key of a folder that matches, without its value.
+async fn find_key(
+    cluster: &Cluster,
+    folder: &Key,
+    matches: fn(&Item) -> bool,
+) -> Result<Option<Item>, RequestError> {
     let mut listing = cluster.list_keys(folder.as_bytes()).await?;
     while let Some(items) = listing.next_page().await? {
-        if items.iter().any(|item| item.lease.is_none()) {
-            return Ok(true);
+        if let Some(item) = items.into_iter().find(matches) {
+            return Ok(Some(item));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// Returns a warning if only one of the two names is that of a folder. The target takes the place of the source as it is.

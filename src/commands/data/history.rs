@@ -10,7 +10,7 @@ use crate::commands::moment::{describe_choice, MOMENT_HELP};
 use crate::commands::output::{count_keys, print, print_painted, print_part, to_json, Output};
 use crate::commands::pages::{Paged, Pages};
 use crate::commands::prefix::PrefixArgs;
-use crate::commands::saved::{parse_origin, ArchiveArgs, Origin, SortedKeys, SOURCE_HELP};
+use crate::commands::saved::{parse_origin, ArchiveArgs, Origin, SavedState, SortedKeys, SOURCE_HELP};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -52,8 +52,9 @@ fn parse_revision(text: &str) -> Result<Revision, &'static str> {
 impl DiffArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let bounds = KeyBounds::prefix(self.prefix.or_all()?);
-        let read =
-            async |source, moment| self.archive.read(source, moment, &bounds).await.map(|saved| saved.keys);
+        let read = async |source, moment| {
+            self.archive.read(source, moment, &bounds).await.map(SavedState::into_keys)
+        };
         let current = async || SortedKeys::of_prefix(cluster, &bounds.lower, None).await;
         let (old, new) = match (&self.from, &self.to) {
             (Origin::History(from), None) => return self.in_history(cluster, *from, None).await,
@@ -73,7 +74,7 @@ impl DiffArgs {
         };
         let revisions = Revisions { from: old.revision, to: new.revision };
         let changes = Paged(old.changes_to(&new)?);
-        print_diff(changes, revisions, Times::default(), self.cluster.output, self.lines, |_| true)
+        print_diff(changes, revisions, Times::default(), self.cluster.output, self.lines, |_| Ok(true))
             .await
             .map(drop)
     }
@@ -81,7 +82,7 @@ impl DiffArgs {
     async fn in_history(&self, cluster: &Cluster, from: Moment, to: Option<Moment>) -> Result<(), Failure> {
         let diff = cluster.diff(self.prefix.or_all()?, from, to).await?;
         let (revisions, times) = (diff.revisions(), print_choices(&diff, from, to, self.cluster.output)?);
-        print_diff(diff, revisions, times, self.cluster.output, self.lines, |_| true).await.map(drop)
+        print_diff(diff, revisions, times, self.cluster.output, self.lines, |_| Ok(true)).await.map(drop)
     }
 }
 
@@ -111,7 +112,7 @@ pub async fn print_diff(
     times: Times,
     output: Output,
     wants_lines: bool,
-    is_shown: fn(&KeyDiff) -> bool,
+    is_shown: impl Fn(&KeyDiff) -> Result<bool, Failure>,
 ) -> Result<u64, Failure> {
     let Revisions { from, to } = revisions;
     if output == Output::Json {
@@ -120,7 +121,10 @@ pub async fn print_diff(
     }
     let (mut count, mut separator) = (0, "");
     'pages: while let Some(changes) = diff.next_page().await? {
-        for change in changes.into_iter().filter(is_shown) {
+        for change in changes {
+            if !is_shown(&change)? {
+                continue;
+            }
             count += 1;
             let wants_more = match output {
                 Output::Json => {

@@ -27,7 +27,10 @@ pub fn show_change(KeyDiff { key, before, after }: &KeyDiff, wants_lines: bool) 
         });
     let (Some(before), Some(after)) = (before, after) else { return sides.concat() };
     let (old, new) = (&before.value[..], &after.value[..]);
-    if (wants_lines || is_terminal()) && !(is_plain(old) && is_plain(new)) {
+    if old == new {
+        let note = if after.lease.is_some() { "gets a lease" } else { "loses its lease" };
+        format!("{}    ({note})\n", sides.concat())
+    } else if (wants_lines || is_terminal()) && !(is_plain(old) && is_plain(new)) {
         format!("~ {key}\n{}", show_lines(Some(old), new))
     } else if old.len().max(new.len()) > SHOWN_BYTES_MAX {
         sides.concat() + &show_lines(Some(old), new)

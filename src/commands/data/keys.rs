@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde_json::json;
 use vaultdb_client::{Cluster, Condition, Expiry, Item, Versioned, WriteError};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
@@ -21,7 +21,7 @@ use crate::commands::output::{
     count_keys, for_stdout, is_terminal, print, remark, shell_word, show_key, to_json, Output,
 };
 use crate::commands::pages::Paged;
-use crate::commands::prefix::{explain_missing_key, explain_no_match, find_neighbors, warn_and_ask};
+use crate::commands::prefix::{empty_prefix, find_doubt, has_keys, meant_prefix, prefix_hint, warn_and_ask};
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
 use crate::input_file::take_stdin;
@@ -69,17 +69,21 @@ pub struct PutArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("many").conflicts_with("if_revision"))]
 pub struct DelArgs {
     /// The key to delete
-    #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
-    key: Key,
+    #[arg(required_unless_present = "all", allow_negative_numbers = true)]
+    key: Option<OsString>,
     /// Delete all keys that begin with KEY, in one atomic write
-    #[arg(long, conflicts_with = "if_revision")]
+    #[arg(long, group = "many")]
     prefix: bool,
-    /// With --prefix: delete in several writes, and wait for space between them. It is not atomic, but works on a full disk
-    #[arg(long, requires = "prefix", conflicts_with = "if_revision")]
+    /// Delete all keys of the cluster, in one atomic write
+    #[arg(long, group = "many", conflicts_with = "key")]
+    all: bool,
+    /// With --prefix or --all: delete in several writes, and wait for space between them. It is not atomic, but works on a full disk
+    #[arg(long, requires = "many", conflicts_with = "if_revision")]
     pub in_batches: bool,
-    /// Do not ask about a prefix that covers several folders, even on a terminal
+    /// Go on although KEY looks like a mistake
     #[arg(long)]
     yes: bool,
     /// Delete only if the key is at this revision
@@ -108,6 +112,10 @@ pub fn key_parser() -> impl TypedValueParser<Value = Key> {
     OsStringValueParser::new().try_map(|key| Key::new(key.into_vec()))
 }
 
+fn parse_key(key: Vec<u8>) -> Result<Key, Failure> {
+    Key::new(key).map_err(|error| Failure::usage(format!("invalid <KEY>: {error}")))
+}
+
 impl GetArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let cluster = cluster.at(self.from.revision);
@@ -120,14 +128,14 @@ impl GetArgs {
             let listing = cluster.list(&key).await?;
             return print_listing(&key, listing.revision(), listing, output).await;
         }
-        let key = Key::new(key).map_err(|error| Failure::usage(format!("invalid <KEY>: {error}")))?;
+        let key = parse_key(key)?;
         let key = key.as_bytes();
         let found = match self.from.read(&KeyBounds::only(key)).await? {
             Some(saved) => saved.entries()?.next().transpose()?.map(|(_, state)| state),
             None => cluster.get(key).await?,
         };
         let Some(Versioned { value, revision, lease, .. }) = found else {
-            explain_missing_key("get", key);
+            meant_prefix(key).inspect(|prefix| remark(&prefix_hint("get", prefix)));
             return Err(Failure::KeyNotFound(show_key(key)));
         };
         match output {
@@ -210,23 +218,37 @@ impl IncrArgs {
 
 impl DelArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        if self.prefix {
-            let neighbors = find_neighbors(cluster, self.key.as_bytes()).await;
-            warn_and_ask(neighbors.map_err(WriteError::NotApplied)?, self.yes)?;
-            if self.in_batches {
-                return delete_in_batches(cluster, self.key.as_bytes(), self.cluster.output).await;
-            }
-            let response = cluster.delete_prefix(self.key.as_bytes()).await.map_err(suggest_batches)?;
-            if response.deleted == 0 {
-                explain_no_match(self.key.as_bytes());
-            }
-            let text = format!("deleted {} at revision {}", count_keys(response.deleted), response.revision);
-            return self.cluster.output.print(&text, &response);
+        match self.key.clone().map(OsString::into_vec) {
+            // Only --all lets the key be left out.
+            None => self.delete_many(cluster, &[]).await,
+            Some(key) if !self.prefix => self.delete_one(cluster, parse_key(key)?.as_bytes()).await,
+            Some(prefix) if prefix.is_empty() => Err(empty_prefix()),
+            Some(prefix) => self.delete_many(cluster, parse_key(prefix)?.as_bytes()).await,
         }
+    }
+
+    async fn delete_many(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
+        warn_and_ask(find_doubt(&[cluster], prefix).await.map_err(WriteError::NotApplied)?, self.yes)?;
+        if self.in_batches {
+            return delete_in_batches(cluster, prefix, self.cluster.output).await;
+        }
+        let deleted = if self.all { cluster.delete_all().await } else { cluster.delete_prefix(prefix).await };
+        let response = deleted.map_err(suggest_batches)?;
+        let text = format!("deleted {} at revision {}", count_keys(response.deleted), response.revision);
+        self.cluster.output.print(&text, &response)
+    }
+
+    async fn delete_one(&self, cluster: &Cluster, key: &[u8]) -> Result<(), Failure> {
         let condition = self.if_revision.map_or(Condition::Always, Condition::Revision);
-        let response = cluster.delete_if(self.key.as_bytes(), condition).await?;
-        if !response.deleted {
-            explain_missing_key("del", self.key.as_bytes());
+        let response = cluster.delete_if(key, condition).await?;
+        if let Some(prefix) = meant_prefix(key).filter(|_| !response.deleted && !self.yes) {
+            if has_keys(cluster, prefix).await? {
+                return Err(Failure::Other(format!(
+                    "nothing was deleted, because no key is named {}; if you meant only that key, add --yes\n{}",
+                    show_key(key),
+                    prefix_hint("del", prefix)
+                )));
+            }
         }
         let text = match response.deleted {
             true => format!("deleted at revision {}", response.revision),

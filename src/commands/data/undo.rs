@@ -23,9 +23,12 @@ use crate::commands::output::{
     can_ask, confirm_unless, count_keys, is_terminal, print, remark, shell_word, Output,
 };
 use crate::commands::pages::{Paged, Pages};
-use crate::commands::prefix::{find_neighbors, neighbors_warning, PrefixArgs};
+use crate::commands::prefix::{
+    find_doubt, find_neighbors, neighbors_among, root_warning, warn_and_ask, PrefixOrAll,
+};
 use crate::commands::saved::{
-    parse_origin, parse_target, ArchiveArgs, Origin, SavedState, SavedUndo, SortedKeys, SOURCE_HELP,
+    is_skipped, parse_origin, parse_target, ArchiveArgs, Origin, SavedState, SavedUndo, SortedKeys,
+    SOURCE_HELP,
 };
 use crate::failure::Failure;
 use crate::input_file::is_standard_stream;
@@ -34,9 +37,9 @@ use crate::input_file::is_standard_stream;
 #[command(after_help = format!("{MOMENT_HELP}.\n\n{SOURCE_HELP}."))]
 pub struct UndoArgs {
     #[command(flatten)]
-    prefix: PrefixArgs,
+    prefix: PrefixOrAll,
     /// Only this key
-    #[arg(long, value_parser = key_parser(), conflicts_with_all = ["PREFIX", "prefix"])]
+    #[arg(long, value_parser = key_parser(), conflicts_with_all = ["PREFIX", "prefix", "all"])]
     key: Option<Key>,
     /// The state to go back to [default in an archive: the newest]
     #[arg(long, value_name = "WHEN", value_parser = parse_target, required_unless_present = "from")]
@@ -49,10 +52,13 @@ pub struct UndoArgs {
     keep_after: Option<Moment>,
     #[command(flatten)]
     archive: ArchiveArgs,
+    /// Go on without the keys that had a lease, or were created with one
+    #[arg(long)]
+    skip_leased: bool,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask, even on a terminal
+    /// Do not ask, and go on although the prefix or the source looks like a mistake
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -92,13 +98,18 @@ impl UndoArgs {
             &self.read_keys(cluster, Some(back.from)).await?,
             &self.read_keys(cluster, Some(back.to)).await?,
         );
-        self.write_back(SavedUndo { cluster, from, to, current: from }, &self.command(back)?, "--from").await
+        self.write_back(
+            SavedUndo { cluster, from, to, current: from, skips_leased: self.skip_leased },
+            &self.command(back)?,
+            "--from",
+        )
+        .await
     }
 
     async fn undo_prefix(&self, cluster: &Cluster, to: Moment, from: Option<Moment>) -> Result<(), Failure> {
-        let prefix = self.prefix.required()?;
+        let prefix = self.prefix.get()?;
         let (back, times) = self.resolve(cluster, prefix, to, from).await?;
-        find_neighbors(cluster, prefix).await?.inspect(|warning| remark(warning));
+        self.check_doubts(find_doubt(&[cluster, &cluster.at(back.to)], prefix).await?)?;
         if self.shows_plan() {
             let plan =
                 cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to))).await?;
@@ -108,7 +119,9 @@ impl UndoArgs {
             return Ok(());
         }
         let mut total = UndoReport { from: back.from, to: back.to, ..UndoReport::default() };
-        let last_request = self.apply(cluster.undo(prefix, back), &mut total).await?;
+        let undo = if prefix.is_empty() { cluster.undo_all(back) } else { cluster.undo(prefix, back) };
+        let undo = if self.skip_leased { undo.skip_leased() } else { undo };
+        let last_request = self.apply(undo, &mut total).await?;
         // The parts that were written are reported even if a later one has failed.
         self.print_total(&total, times)?;
         match last_request {
@@ -127,7 +140,7 @@ impl UndoArgs {
     async fn undo_from_source(&self, cluster: &Cluster, source: &Path) -> Result<(), Failure> {
         let bounds = match &self.key {
             Some(key) => KeyBounds::only(key.as_bytes()),
-            None => KeyBounds::prefix(self.prefix.required()?),
+            None => KeyBounds::prefix(self.prefix.get()?),
         };
         let reads_stdin =
             self.archive.identity.as_deref().into_iter().chain([source]).any(is_standard_stream);
@@ -141,12 +154,13 @@ impl UndoArgs {
         let earlier = self.read_kept_state(cluster, &bounds.lower).await?;
         let saved = self.archive.read(source, self.to, &bounds).await?;
         let current = self.read_keys(cluster, None).await?;
-        self.archive.check_owner(&saved, &own_id, &current)?;
-        self.warn_of_keys(cluster, &bounds.lower, &saved.keys).await?;
+        let unknown_owner = self.archive.check_owner(&saved, &own_id, &current)?;
+        let odd_keys = self.doubt_keys(cluster, &bounds.lower, &saved.keys).await?;
+        self.check_doubts([saved.warning.clone(), unknown_owner, odd_keys].into_iter().flatten())?;
         let from = earlier.as_ref().unwrap_or(&current);
         let again = self.command_for_source(source, &saved, from.revision)?;
         self.write_back(
-            SavedUndo { cluster, from, to: &saved.keys, current: &current },
+            SavedUndo { cluster, from, to: &saved.keys, current: &current, skips_leased: self.skip_leased },
             &again,
             "--keep-after",
         )
@@ -172,7 +186,7 @@ impl UndoArgs {
     async fn read_keys(&self, cluster: &Cluster, at: Option<Revision>) -> Result<SortedKeys, Failure> {
         match &self.key {
             Some(key) => SortedKeys::of_key(cluster, key.as_bytes(), at).await,
-            None => SortedKeys::of_prefix(cluster, self.prefix.required()?, at).await,
+            None => SortedKeys::of_prefix(cluster, self.prefix.get()?, at).await,
         }
     }
 
@@ -194,23 +208,29 @@ impl UndoArgs {
         result.map_err(|failure| unfinished(&failure, &total, again, keeping_flag))
     }
 
-    /// Warns of a prefix that covers more than its folder, or nothing in the source.
-    async fn warn_of_keys(
+    /// Returns a warning if the source has none of the keys, or if the prefix covers more than its folder.
+    async fn doubt_keys(
         &self,
         cluster: &Cluster,
         prefix: &[u8],
         saved: &SortedKeys,
-    ) -> Result<(), Failure> {
-        let Some(first_page) = Paged(saved.items()?).next_page().await? else {
-            remark(&format!("the source has no such key at revision {}: use an older backup, or with an archive an earlier --to", saved.revision));
-            return Ok(());
-        };
-        if self.key.is_none() {
-            let warning =
-                find_neighbors(cluster, prefix).await?.or_else(|| neighbors_warning(prefix, &first_page));
-            warning.inspect(|warning| remark(warning));
+    ) -> Result<Option<String>, Failure> {
+        if saved.entries()?.next().transpose()?.is_none() {
+            return Ok(Some(format!(
+                "the source has no such key at revision {}, so the undo can only delete: use an older backup, or with an archive an earlier --to",
+                saved.revision
+            )));
         }
-        Ok(())
+        if self.key.is_some() {
+            return Ok(None);
+        }
+        let in_source = neighbors_among(prefix, saved.items()?)?;
+        Ok(find_neighbors(cluster, prefix).await?.or(in_source).or_else(|| root_warning(prefix)))
+    }
+
+    /// On a terminal, the question after the plan also covers the warnings.
+    fn check_doubts(&self, warnings: impl IntoIterator<Item = String>) -> Result<(), Failure> {
+        warn_and_ask(warnings, self.yes || self.shows_plan())
     }
 
     fn shows_plan(&self) -> bool {
@@ -224,8 +244,8 @@ impl UndoArgs {
         back: Revisions,
         times: Times,
     ) -> Result<(), Failure> {
-        let count =
-            print_diff(plan, back, times, self.cluster.output, false, |change| !change.is_leased()).await?;
+        let is_shown = |change: &KeyDiff| Ok(!is_skipped(change, self.skip_leased)?);
+        let count = print_diff(plan, back, times, self.cluster.output, false, is_shown).await?;
         confirm_unless(self.dry_run || count == 0, "make these changes")
     }
 
@@ -272,7 +292,7 @@ impl UndoArgs {
             ),
         };
         let archive = archive_location(cluster).await;
-        Ok(advise_source(archive, &self.keys_flag()?, fixed(to), &last_flags) + warning)
+        Ok(advise_source(archive, &self.key_flags()?, fixed(to), &last_flags) + warning)
     }
 
     /// Prints the revisions that the times of a diff have meant. A time of day is refused if the clocks differ.
@@ -334,16 +354,20 @@ impl UndoArgs {
         self.cluster.output.print(&summary(total, revert), &WithTimes { answer: total, times })
     }
 
-    /// The flag that chooses the keys of this undo.
-    fn keys_flag(&self) -> Result<String, Failure> {
-        Ok(match &self.key {
+    /// The flags that choose the keys of this undo.
+    fn key_flags(&self) -> Result<String, Failure> {
+        let keys = match &self.key {
             Some(key) => format!("--key={}", shell_word(key.as_bytes())),
-            None => format!("--prefix={}", shell_word(self.prefix.required()?)),
-        })
+            None => match self.prefix.get()? {
+                [] => "--all".to_owned(),
+                prefix => format!("--prefix={}", shell_word(prefix)),
+            },
+        };
+        Ok(keys + if self.skip_leased { " --skip-leased" } else { "" })
     }
 
     fn command(&self, Revisions { from, to }: Revisions) -> Result<String, Failure> {
-        Ok(format!("vaultdb undo {} --from {from} --to {to}", self.keys_flag()?))
+        Ok(format!("vaultdb undo {} --from {from} --to {to}", self.key_flags()?))
     }
 
     /// The command that repeats this undo with the same two states.
@@ -365,7 +389,7 @@ impl UndoArgs {
             .into_iter()
             .filter_map(|(flag, value)| Some(format!(" --{flag}={}", shell_word(value?.as_bytes()))));
         let switch = if *backup_machine_credentials { " --backup-machine-credentials" } else { "" };
-        Ok(format!("vaultdb undo {}{}{switch}", self.keys_flag()?, String::from_iter(words)))
+        Ok(format!("vaultdb undo {}{}{switch}", self.key_flags()?, String::from_iter(words)))
     }
 }
 
@@ -378,8 +402,8 @@ fn unfinished(failure: &Failure, total: &UndoReport, again: &str, keeping_flag: 
 }
 
 /// Returns the commands that take the state of `to` from a backup or an archive.
-fn advise_source(archive: Option<ArchiveLocation>, keys_flag: &str, to: Moment, last_flags: &str) -> String {
-    let undo = format!("vaultdb undo {keys_flag}");
+fn advise_source(archive: Option<ArchiveLocation>, key_flags: &str, to: Moment, last_flags: &str) -> String {
+    let undo = format!("vaultdb undo {key_flags}");
     let Some(ArchiveLocation { url, is_encrypted }) = archive else {
         // A backup refuses `--to`. An archive needs it, or it would give its newest state.
         return format!(
@@ -399,7 +423,7 @@ fn summary(total: &UndoReport, revert: Option<String>) -> String {
         format!("{state}: {} back as at revision {}", count_keys(written + total.already_undone), total.to);
     match revert {
         Some(revert) => format!("{done}\nto revert: {revert}"),
-        None if total.complete => "nothing to undo".to_owned(),
+        None if total.complete && total.leased == 0 => "nothing to undo".to_owned(),
         None => done,
     }
 }

@@ -7,4 +7,4 @@ mod undo;
 
 pub use source::{parse_origin, parse_target, ArchiveArgs, FromArgs, Origin, SavedState, SOURCE_HELP};
 pub use spool::SortedKeys;
-pub use undo::SavedUndo;
+pub use undo::{is_skipped, SavedUndo};

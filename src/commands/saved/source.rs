@@ -29,6 +29,8 @@ pub const SOURCE_HELP: &str =
 
 /// As the value of `--cluster`, it accepts a source that names no cluster.
 const ANY_CLUSTER: &str = "any";
+const UNKNOWN_OWNER: &str =
+    "the data of etcd have no cluster id, so it is not certain that they are from this cluster";
 
 /// Where a state of the keys comes from.
 #[derive(Debug, Clone)]
@@ -80,7 +82,7 @@ impl FromArgs {
     /// Returns `None` without `--from`.
     pub async fn read(&self, bounds: &KeyBounds) -> Result<Option<SortedKeys>, Failure> {
         let Some(source) = &self.from else { return Ok(None) };
-        Ok(Some(self.archive.read(source, self.to, bounds).await?.keys))
+        Ok(Some(self.archive.read(source, self.to, bounds).await?.into_keys()))
     }
 }
 
@@ -103,6 +105,16 @@ pub struct SavedState {
     pub cluster_id: Option<String>,
     /// Whether the source has other moments, too.
     pub is_archive: bool,
+    /// Why the keys may be damaged.
+    pub warning: Option<String>,
+}
+
+impl SavedState {
+    /// Prints the warning, for a command that only reads.
+    pub fn into_keys(self) -> SortedKeys {
+        self.warning.inspect(|warning| remark(warning));
+        self.keys
+    }
 }
 
 impl ArchiveArgs {
@@ -119,20 +131,25 @@ impl ArchiveArgs {
         }
     }
 
-    /// Keys of another cluster are most likely a mistake, so they must be asked for.
-    pub fn check_owner(&self, saved: &SavedState, own_id: &str, current: &SortedKeys) -> Result<(), Failure> {
+    /// Keys of another cluster are most likely a mistake, so they must be asked for. Returns a warning if the source cannot tell.
+    pub fn check_owner(
+        &self,
+        saved: &SavedState,
+        own_id: &str,
+        current: &SortedKeys,
+    ) -> Result<Option<String>, Failure> {
         let Some(id) = &saved.cluster_id else {
             return match self.cluster_id.as_deref() {
-                Some(ANY_CLUSTER) => Ok(()),
+                Some(ANY_CLUSTER) => Ok(None),
                 Some(_) => Err(Failure::usage(format!(
                     "the data of etcd have no cluster id, so --cluster can only be `{ANY_CLUSTER}`"
                 ))),
-                None => check_is_past(&saved.keys, current),
+                None => check_is_past(&saved.keys, current).map(|()| Some(UNKNOWN_OWNER.to_owned())),
             };
         };
         let is_named = self.cluster_id.as_ref().is_some_and(|named| named.to_lowercase().starts_with(id));
         match is_named || are_related(id, own_id) {
-            true => Ok(()),
+            true => Ok(None),
             false => Err(Failure::Other(format!(
                 "the backup is of cluster {id}, but this is {own_id}: nothing was changed. To take its keys anyway, add --cluster {id}"
             ))),
@@ -168,7 +185,6 @@ fn check_is_past(saved: &SortedKeys, current: &SortedKeys) -> Result<(), Failure
             )));
         }
     }
-    remark("the data of etcd have no cluster id, so it is not certain that they are from this cluster");
     Ok(())
 }
 
@@ -201,7 +217,7 @@ fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
         }
         (name, Input::Etcd(database)) => {
             if !database.has_checksum {
-                remark(&format!(
+                reading.warning = Some(format!(
                     "{} has no checksum, so damaged keys and values may go unnoticed",
                     name.display()
                 ));
@@ -221,11 +237,18 @@ struct Reading {
     revision: Revision,
     cluster_id: Option<String>,
     is_archive: bool,
+    warning: Option<String>,
 }
 
 impl Reading {
     fn new(bounds: &KeyBounds) -> Result<Self, Failure> {
-        Ok(Self { spool: Spool::new(bounds)?, revision: 0, cluster_id: None, is_archive: false })
+        Ok(Self {
+            spool: Spool::new(bounds)?,
+            revision: 0,
+            cluster_id: None,
+            is_archive: false,
+            warning: None,
+        })
     }
 
     fn take(&mut self, step: RestoreStep) -> Result<(), Failure> {
@@ -276,6 +299,11 @@ impl Reading {
 
     fn finish(self) -> Result<SavedState, Failure> {
         let keys = self.spool.finish(self.revision)?;
-        Ok(SavedState { keys, cluster_id: self.cluster_id, is_archive: self.is_archive })
+        Ok(SavedState {
+            keys,
+            cluster_id: self.cluster_id,
+            is_archive: self.is_archive,
+            warning: self.warning,
+        })
     }
 }

@@ -124,7 +124,7 @@ impl SortedKeys {
         Ok(self.entries()?.map(move |entry| entry.map(item)))
     }
 
-    /// The keys whose values differ in `after`, in byte order.
+    /// The keys that have another value in `after`, or a lease in only one of the two, in byte order.
     pub fn changes_to(
         &self,
         after: &Self,
@@ -142,12 +142,14 @@ impl SortedKeys {
             let (new_key, after) = new.next_if(|_| order.is_ge()).transpose()?.unzip();
             Ok(old_key.or(new_key).map(|key| KeyDiff { key, before, after }))
         };
-        Ok(from_fn(move || next_pair().transpose()).filter(|pair| !pair.as_ref().is_ok_and(has_one_value)))
+        Ok(from_fn(move || next_pair().transpose()).filter(|pair| !pair.as_ref().is_ok_and(is_unchanged)))
     }
 }
 
-fn has_one_value(KeyDiff { before, after, .. }: &KeyDiff) -> bool {
-    before.as_ref().map(|state| &state.value) == after.as_ref().map(|state| &state.value)
+fn is_unchanged(KeyDiff { before, after, .. }: &KeyDiff) -> bool {
+    let contents =
+        [before, after].map(|state| state.as_ref().map(|state| (&state.value, state.lease.is_some())));
+    contents[0] == contents[1]
 }
 
 fn encode(Versioned { value, revision, created, version, lease }: Versioned) -> Vec<u8> {

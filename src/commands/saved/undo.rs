@@ -1,6 +1,6 @@
 //! Writes saved keys back into a cluster, in transactions that each compare the keys that they change.
 //!
-//! Invariant: a key is written only while it is as it was listed, and never if it has a lease in one of the two states.
+//! Invariant: a key is written only while it is as it was listed, and never if [`is_leased`] holds for it.
 
 use vaultdb_client::{
     Cluster, KeyDiff, Keys, OpResult, Operation, Revisions, UndoPart, UndoReport, Versioned, WriteError,
@@ -22,6 +22,7 @@ pub struct SavedUndo<'a> {
     pub to: &'a SortedKeys,
     /// The current keys. If `from` is an earlier state, some of the changes may have been made already.
     pub current: &'a SortedKeys,
+    pub skips_leased: bool,
 }
 
 enum Attempt {
@@ -41,7 +42,7 @@ impl SavedUndo<'_> {
         for pass in Pass::all_for(self.choose_order(total).await?) {
             for difference in self.from.changes_to(self.to)? {
                 let difference = difference?;
-                if difference.is_leased() || !pass.takes(size(&difference.before), size(&difference.after)) {
+                if is_leased(&difference) || !pass.takes(size(&difference.before), size(&difference.after)) {
                     continue;
                 }
                 // If a guard fails, the transaction reads the keys instead.
@@ -57,13 +58,13 @@ impl SavedUndo<'_> {
         Ok(())
     }
 
-    /// Fails if the result would exceed a quota. Also counts the keys with a lease.
+    /// Fails if the result would exceed a quota, or at a key with a lease. Also counts the keys that are skipped.
     async fn choose_order(&self, total: &mut UndoReport) -> Result<WriteOrder, Failure> {
         let mut forecast = forecast(self.cluster).await;
         let mut differences = self.current.changes_to(self.to)?.peekable();
         for planned in self.from.changes_to(self.to)? {
             let planned = planned?;
-            if planned.is_leased() {
+            if is_skipped(&planned, self.skips_leased)? {
                 total.leased += 1;
                 continue;
             }
@@ -135,6 +136,22 @@ impl SavedUndo<'_> {
             false => Attempt::Changed(answer.results.into_iter().map(state).collect()),
         })
     }
+}
+
+/// Returns whether an undo leaves out a planned change. Without `--skip-leased`, such a change is an error.
+pub fn is_skipped(planned: &KeyDiff, skips_leased: bool) -> Result<bool, Failure> {
+    match is_leased(planned) {
+        true if !skips_leased => Err(Failure::Other(format!(
+            "not applied: {} has or had a lease, so it cannot be undone: to undo the other keys, add --skip-leased",
+            show_key(&planned.key)
+        ))),
+        is_leased => Ok(is_leased),
+    }
+}
+
+/// As on a node, a key is not restored if it had a lease, and not deleted if it has one. A plan leads to the earlier state, `after`.
+fn is_leased(KeyDiff { before, after, .. }: &KeyDiff) -> bool {
+    after.as_ref().or(before.as_ref()).is_some_and(|state| state.lease.is_some())
 }
 
 /// Leaves out the keys that have their saved value by now. Any other change of a key is a conflict.

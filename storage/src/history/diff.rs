@@ -1,4 +1,4 @@
-//! Finds the keys whose values differ between two revisions.
+//! Finds the keys that differ between two revisions: in their values, or in whether they have a lease.
 //!
 //! A scan of the keys soon fills a page if many have changed, and the events between the revisions tell all if they are few. The two
 //! take turns, and each goes on where it stopped. So a page costs about what the shorter one does, and all pages about one scan.
@@ -19,7 +19,7 @@ const FIRST_TURN_STEPS: u64 = 256;
 const CHANGED_BYTES_MAX: usize = 2 << 20;
 const CHANGED_OVERHEAD_BYTES: usize = 100;
 
-/// One page of the keys whose values differ, in ascending order, and whether there are more.
+/// One page of the keys that differ, in ascending order, and whether there are more.
 pub(crate) fn diff(
     reader: &Reader,
     keys: &KeySet,
@@ -147,7 +147,9 @@ impl DiffPage {
     ) -> Result<bool, ReadFailure> {
         let (before, after) = if self.is_backward { (new, old) } else { (old, new) };
         let values = [&before, &after].map(|found| found.as_ref().map(|found| &found.value));
-        if values[0] != values[1] {
+        let has_lease =
+            [&before, &after].map(|found| found.as_ref().is_some_and(|found| found.lease.is_some()));
+        if values[0] != values[1] || has_lease[0] != has_lease[1] {
             self.bytes += key.len() + values.into_iter().flatten().map(|value| value.len()).sum::<usize>();
             let is_full = self.differences.len() >= self.items_max || self.bytes > LIST_BYTES_MAX;
             self.more = is_full && !self.differences.is_empty();

@@ -250,7 +250,7 @@ impl<'s> History<'s> {
         self.timeline.compactions.are_regular(now_ms)
     }
 
-    /// Returns the first keys whose values differ between two revisions, up to `items_max` or 4 MiB, and whether there are more.
+    /// Returns the first keys that differ between two revisions, up to `items_max` or 4 MiB, and whether there are more.
     pub fn diff(
         &self,
         keys: &KeySet,

@@ -155,7 +155,9 @@ fn check(store: &StateMachine, source: &HistoryModel) {
         let (versions, _) = history.versions(&key, current, usize::MAX).unwrap();
         let records = later.filter_map(|event| event.after.clone()).chain(before.clone());
         assert!(versions.into_iter().filter_map(|version| version.after).eq(records));
-        if before.as_ref().map(|record| &record.value) != after.as_ref().map(|record| &record.value) {
+        let contents = [&before, &after]
+            .map(|state| state.as_ref().map(|record| (&record.value, record.lease.is_some())));
+        if contents[0] != contents[1] {
             differences.push(Difference { key, before, after });
         }
     }

@@ -41,7 +41,8 @@ fn check(store: &StateMachine, model: &HistoryModel) {
     let middle = oldest.midpoint(current);
     let [old, new, now] = [oldest, middle, current].map(|revision| model.state_at(revision).unwrap());
     let mut differing: BTreeSet<_> = old.keys().chain(new.keys()).cloned().collect();
-    differing.retain(|key| old.get(key).map(|found| &found.value) != new.get(key).map(|found| &found.value));
+    let content = |found: &Versioned| (found.value.clone(), found.lease.is_some());
+    differing.retain(|key| old.get(key).map(content) != new.get(key).map(content));
     let more = differing.len() > 5;
     let difference = |key| Difference { before: old.get(&key).cloned(), after: new.get(&key).cloned(), key };
     assert_eq!(

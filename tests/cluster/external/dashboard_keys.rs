@@ -349,6 +349,23 @@ fn only_the_changes_that_are_shown_are_undone() {
     assert_eq!(stored(&cluster, "app/color").unwrap(), b"theirs");
 }
 
+#[test]
+fn changes_and_their_undo_cover_the_open_folder() {
+    let Some((mut browser, cluster)) = start() else { return };
+    for key in ["payments/pool", "shop/pool"] {
+        put(&cluster, key, b"1");
+    }
+    browser.activate("#keys-tab");
+    wait_rows(&mut browser, &["payments/", "shop/"]);
+    browser.activate("#tree .folder");
+    browser.wait_text("#folder-name", "payments/");
+    browser.activate("#key-changes");
+    browser.wait_text("#changes-result", "1 key changed");
+    browser.activate("#changes-undo");
+    browser.wait_text("#changes-result", "Done: 1 key undone");
+    assert_eq!(["payments/pool", "shop/pool"].map(|key| stored(&cluster, key).is_some()), [false, true]);
+}
+
 fn times_are_read_as_typed(browser: &mut Browser) {
     browser.time_zone("Asia/Tokyo");
     browser.replace_text("2020-01-02 9:05");

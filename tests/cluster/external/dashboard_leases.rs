@@ -67,7 +67,7 @@ fn edit_and_undo_keep_the_lease_of_a_key() {
     browser.activate("#key-changes");
     browser.wait_text("#changes-rows", "Has a lease");
     browser.activate("#changes-undo");
-    browser.wait_text("#changes-result", "Done: 0 keys undone, 1 with a lease left alone");
+    browser.wait_text("#changes-result", "Done in part: 0 keys undone, 1 with a lease left alone");
     browser.activate("#changes .cancel");
     assert_eq!(cluster.get(0, "session", "").header("vault-lease"), Some(lease));
 

@@ -77,7 +77,7 @@ fn no_command_passes_control_or_direction_characters_to_a_terminal() {
         "history k --lines",
         "diff --from 2",
         "diff --from 3",
-        "undo --prefix '' --to 3 --dry-run",
+        "undo --all --skip-leased --to 3 --dry-run",
         "watch --since 1 --before --count 5",
         "lease list",
         "txn bad.json",
@@ -148,7 +148,7 @@ fn an_undo_from_standard_input_is_not_applied_without_a_yes() {
 }
 
 /// The target lacks a slash, so the command asks between its check and its first batch.
-const ASKING_MOVE: &str = "$V mv --prefix a/ b";
+const ASKING_MOVE: &str = "$V mv --prefix a/ b --skip-leased";
 
 /// Fills `a/` with 400 keys, and with leased ones that sort before them.
 fn fill_folder(cluster: &Cluster, leased: usize) {

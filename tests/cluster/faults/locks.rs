@@ -152,8 +152,10 @@ fn import_and_undo_make_no_leased_key_permanent() {
         assert_eq!(run(&["ls"]), "app/plain\n");
     }
     run(&["del", "app/plain"]);
-    assert!(!run(&["undo", "--prefix", "app/", "--to", &revision, "--dry-run"]).contains("app/leased"));
-    assert!(run(&["undo", "--prefix", "app/", "--to", &revision]).contains("left alone: 1 key with a lease"));
+    assert!(!run(&["undo", "app/", "--to", &revision, "--skip-leased", "--dry-run"]).contains("app/leased"));
+    assert!(
+        run(&["undo", "app/", "--to", &revision, "--skip-leased"]).contains("left alone: 1 key with a lease")
+    );
     assert_eq!(run(&["ls"]), "app/plain\n");
 }
 

@@ -72,6 +72,18 @@ async fn the_library_fails_a_move_that_another_one_has_split() {
     assert_eq!(output_of(&cluster, "ls b/").lines().count(), COUNTERS - 111);
 }
 
+#[tokio::test]
+async fn the_library_fails_a_copy_that_leaves_out_a_leased_key() {
+    let cluster = Cluster::start(1);
+    output_of(&cluster, "put a/lock 1 --ttl 1h");
+    let db =
+        vaultdb_client::Cluster::new([format!("localhost:{}", cluster.port(0))], Options::default()).unwrap();
+    let mut copying = db.copy("a/", "b/", CopyOptions { prefix: true, overwrite: false }).await.unwrap();
+    copying.advance().await.unwrap();
+    copying.advance().await.unwrap_err();
+    assert_eq!(copying.shortfall(), Some(Shortfall::Leased(1)));
+}
+
 /// With a later revision, `mv` would take keys that were leased meanwhile for a part of the total, and miss as many lost ones.
 #[tokio::test]
 async fn a_copy_names_the_revision_of_its_count_although_keys_are_being_created() {
@@ -115,7 +127,7 @@ fn the_largest_value_is_moved_from_behind_a_leased_key() {
     let cluster = Cluster::start_plan(&Plan { env, ..Plan::nodes(1) });
     output_of(&cluster, "put a/lock 1 --ttl 1h");
     cluster.must_put(0, "a/value", &"v".repeat(VALUE_BYTES_MAX_MAX));
-    let output = client(&cluster, &["mv", "--prefix", "a/", "b/"]).output().unwrap();
+    let output = client(&cluster, &["mv", "--prefix", "a/", "b/", "--skip-leased"]).output().unwrap();
     assert_ended(&output, 0, "not moved: 1 key with a lease");
     assert_eq!(output_of(&cluster, "ls"), "a/lock\nb/value");
 }
@@ -133,7 +145,10 @@ fn disturbed(setup: &[&str], verb: &str, other_commands: &[&str]) -> Output {
         output_of(&cluster, command);
     }
     cluster.inject(0, &json!({"kind": "fsync_delay", "delay": "300ms", "duration": "5m"}));
-    let paused = client(&cluster, &[verb, "--prefix", "a/", "b/"]).stderr(Stdio::piped()).spawn().unwrap();
+    let paused = client(&cluster, &[verb, "--prefix", "a/", "b/", "--skip-leased"])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     eventually("the first part is written", FORM_LIMIT, || cluster.must_get(0, "b/n0").ok_or(String::new()));
     kill_process(Pid::from_child(&paused), Signal::STOP).unwrap();
     cluster.ask(0, &Request::delete("/v1/faults"));
@@ -256,7 +271,7 @@ fn an_undo_and_a_pruning_import_complete_if_their_result_fits_the_quota_and_othe
 }
 
 #[test]
-fn every_command_takes_a_prefix_in_both_ways_and_warns_of_a_likely_mistake() {
+fn every_command_takes_a_prefix_in_both_ways() {
     let cluster = Cluster::start(1);
     for key in ["shop/HOST", "shop-admin/password", "qa/host"] {
         cluster.must_put(0, key, "Blue");
@@ -280,16 +295,10 @@ fn every_command_takes_a_prefix_in_both_ways_and_warns_of_a_likely_mistake() {
     let dry_run = output_of(&cluster, "mv --prefix qa/ dev/ --dry-run");
     assert_eq!(dry_run, "qa/host -> dev/host\ndry run: 1 key would be moved");
     for (line, code, warning) in [
-        ("run shop -- true", 0, "also covers shop-admin/: for the folder alone, give shop/"),
         ("export shop", 0, "also covers shop-admin/"),
-        ("cp --prefix shop store", 0, "also covers shop-admin/"),
-        ("del --prefix store", 0, "also covers store-admin/"),
-        ("mv --prefix qa/ dev", 0, "you may mean qa/ dev/"),
-        ("cp shop/HOST cfg/", 0, "you may mean shop/HOST cfg/HOST"),
         ("undo --prefix --to 1", 2, "it needs a value"),
         ("undo --to 1", 2, "give a prefix"),
     ] {
         fails(client(&cluster, &[]).args(line.split(' ')), code, &[warning]);
     }
-    assert_eq!(output_of(&cluster, "ls"), "cfg/\ndevhost\nshop-admin/password\nshop/HOST");
 }

@@ -20,10 +20,7 @@ fn habits_work_or_get_a_hint() {
     let etcd_port = format!("--endpoints=localhost:{}", cluster.etcd_port(0));
     for (args, code, hint) in [
         (&["put", "app/a", "@file"][..], 2, "vaultdb put app/a - < file"),
-        (&["del", "app/"], 0, "vaultdb del --prefix app/\n"),
-        (&["del", "app/*"], 0, "vaultdb del --prefix app/\n"),
         (&["get", "app/"], 3, "vaultdb get --prefix app/\n"),
-        (&["del", "--prefix", "app/*"], 0, "no wildcard"),
         (&["ls", "app/*"], 0, "no wildcard"),
         (&["del", "app/", "--prefix=false"], 2, "unexpected value"),
         (&["mv", "app/", "--prefix=new/"], 2, "unexpected value"),

@@ -21,6 +21,7 @@ mod http_routes;
 mod import_export;
 mod inputs;
 mod leased_keys;
+mod likely_mistakes;
 mod listing;
 mod lock_command;
 mod long_clients;

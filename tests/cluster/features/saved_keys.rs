@@ -87,9 +87,11 @@ fn the_error_of_a_compacted_undo_has_the_command_that_takes_the_keys_from_the_ar
         &format!("undo app/ --to {before} --from {}", before + 1),
         &[&careful, "all later changes"],
     );
-    assert!(output_of(&cluster, &format!("{command} {KEY_FILE} --dry-run")).contains("301 keys"));
+    assert!(
+        output_of(&cluster, &format!("{command} {KEY_FILE} --dry-run --skip-leased")).contains("301 keys")
+    );
     assert_eq!(output_of(&cluster, "ls"), "app/lock\napp/new\nother");
-    let report = undo_in_parts(&cluster, &format!("{command} {KEY_FILE}"));
+    let report = undo_in_parts(&cluster, &format!("{command} {KEY_FILE} --skip-leased"));
     assert!(report.contains("left alone: 2 keys") && report.contains("done: 301 keys"), "{report}");
     assert_eq!(output_of(&cluster, "get app/0 --prefix"), state);
     assert_eq!(
@@ -258,6 +260,7 @@ fn a_snapshot_of_etcd_that_contradicts_the_cluster_must_be_asked_for() {
     assert_eq!(cluster.must_get(0, "a/1").unwrap(), "own");
     output_of(&cluster, &format!("{foreign} --cluster any"));
     assert_eq!(cluster.must_get(0, "a/1").unwrap(), "foreign");
-    fails(&mut client(&cluster, &Vec::from_iter(own.split(' '))), 0, &["no cluster id"]);
+    refused(&cluster, &own, &["no cluster id", "--yes"]);
+    fails(client(&cluster, &Vec::from_iter(own.split(' '))).arg("--yes"), 0, &["no cluster id"]);
     assert_eq!(cluster.must_get(0, "a/1").unwrap(), "own");
 }

@@ -49,7 +49,7 @@ fn a_clock_that_was_ahead_spoils_no_later_time() {
     let early = time_between_writes();
     restart(&mut cluster, Some(HOUR_AHEAD));
     cluster.must_put(0, "other", "any");
-    fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", &early]), 1, &["clocks", "differ"]);
+    fails(&mut client(&cluster, &["undo", "--all", "--to", &early]), 1, &["clocks", "differ"]);
     restart(&mut cluster, None);
     eventually("the idle leader tells the time", LIMIT, || {
         let answer = cluster.ask(0, &Request::get("/v1/diff?from=0s"));
@@ -60,7 +60,7 @@ fn a_clock_that_was_ahead_spoils_no_later_time() {
     cluster.must_put(0, "app/mode", "mistake");
     restart(&mut cluster, None);
 
-    fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", &early]), 1, &["clock has jumped"]);
+    fails(&mut client(&cluster, &["undo", "--all", "--to", &early]), 1, &["clock has jumped"]);
     assert!(undo(&cluster, &before, &["--yes"]).contains(&format!(" is revision {kept}\n")));
     assert_eq!(cluster.must_get(0, "app/mode").as_deref(), Some("good"));
     assert_eq!(cluster.must_get(0, "app/order").as_deref(), Some("keep me"));
@@ -81,7 +81,7 @@ fn the_chosen_time_and_revision_are_printed() {
             serde_json::from_str(&undo(&cluster, &time, &[flag, "--output", "json"])).unwrap();
         assert!(report["to"] == revision && report["to_ms"] == time_ms, "{report}");
     }
-    fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", "26-12-25 21:51:07"]), 2, &["four digits"]);
+    fails(&mut client(&cluster, &["undo", "--all", "--to", "26-12-25 21:51:07"]), 2, &["four digits"]);
 }
 
 #[test]
@@ -94,9 +94,9 @@ fn the_first_write_after_a_restore_or_recovery_can_be_undone() {
     assert!(restore(&cluster, 0, &file).status.success());
     cluster.start_node(0, None);
     assert_first_write_is_undone(&cluster);
-    fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", "1h"]), 1, &["compacted"]);
+    fails(&mut client(&cluster, &["undo", "--all", "--to", "1h"]), 1, &["compacted"]);
     let advice = "expected a time or a revision; give a backup in --from";
-    fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", "."]), 2, &[advice]);
+    fails(&mut client(&cluster, &["undo", "--all", "--to", "."]), 2, &[advice]);
 
     cluster.terminate(0);
     succeeds(&mut recover(&cluster, 0, &["--yes"]));

@@ -10,7 +10,7 @@ use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
-use crate::request::query::find_bytes;
+use crate::request::query::find_prefix_or_all;
 use crate::response::reply::Reply;
 use crate::route::Verb;
 use crate::worker::{Call, Worker};
@@ -50,9 +50,7 @@ pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) ->
 }
 
 fn prefix_of(query: Option<&str>) -> Result<String, Problem> {
-    let given = find_bytes(query, "prefix")?;
-    let given =
-        given.ok_or_else(|| Problem::parameter("prefix", "is required; an empty one means all keys"))?;
+    let given = find_prefix_or_all(query)?;
     let text = String::from_utf8(given.to_vec()).ok().filter(|text| text.len() <= QUOTA_PREFIX_BYTES_MAX);
     text.ok_or_else(|| {
         Problem::parameter("prefix", format!("must be text of at most {QUOTA_PREFIX_BYTES_MAX} bytes"))

@@ -8,8 +8,7 @@ use vaultdb_client::{Counted, DeletedKeys, Entry, OpReport, TxnReport};
 use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::transaction::{Attach, Compare, Found, OpAnswer, Operation, Txn};
 use vaultdb_kv::{
-    Consistency, IdempotencyKey, Key, KeyBounds, KeySet, ReadError, Refusal, Revision, Ttl, TxnError,
-    WriteError,
+    Consistency, IdempotencyKey, Key, KeySet, ReadError, Refusal, Revision, Ttl, TxnError, WriteError,
 };
 
 use crate::audit_log::{name_of_keys, note_names};
@@ -17,10 +16,9 @@ use crate::handlers::body::{read_body, BodyLimit, NO_BODY};
 use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
 use crate::problem::Problem;
 use crate::request::key_path::key_from_path;
-use crate::request::list_query::ListParams;
 use crate::request::preconditions::Preconditions;
-use crate::request::query::{decode, find, Ack};
-use crate::request::txn_json::parse_txn;
+use crate::request::query::{decode, find, find_prefix_or_all, Ack};
+use crate::request::txn_json::{keys_with_prefix, parse_txn};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -97,13 +95,8 @@ pub(crate) async fn run(
 }
 
 fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
-    let prefix = ListParams::parse(call.http.uri().query())?.query().prefix;
-    // An unset variable in a script must not delete everything.
-    if prefix.is_empty() {
-        let reason = "is required and must not be empty; to delete all keys, use POST /v1/txn";
-        return Err(Problem::parameter("prefix", reason));
-    }
-    Ok(Operation::delete(KeySet::Range(KeyBounds::prefix(Key::new(prefix)?.as_bytes()))).into())
+    let prefix = find_prefix_or_all(call.http.uri().query())?;
+    Ok(Operation::delete(keys_with_prefix(prefix)?).into())
 }
 
 fn increment(call: &Call<'_>) -> Result<Txn, Problem> {

@@ -18,18 +18,17 @@ use crate::problem::{Code, Effect, Problem};
 use crate::request::history_query::{HistoryParams, ESCAPED};
 use crate::request::key_path::echo;
 use crate::request::preconditions::refuse_preconditions;
-use crate::request::query::{find, find_key};
+use crate::request::query::{find, find_flag, find_key, find_prefix_or_all};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
 pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
     let deadline = call.deadline(worker, &call.params()?);
-    let range = HistoryParams::parse(call.http.uri().query())?;
-    range
-        .prefix
-        .as_ref()
-        .ok_or_else(|| Problem::parameter("prefix", "is required; an empty one means all keys"))?;
+    let query = call.http.uri().query();
+    let range = HistoryParams::parse(query)?;
+    // From here on, a range without a prefix means that the client has asked for all keys.
+    find_prefix_or_all(query)?;
     note_names(call.http, vec![name_of_keys(&range.all_keys())]);
     call.caller.check(&Need::write(&range.all_keys()))?;
     call.caller.check(&Need::read(&range.all_keys()))?;
@@ -40,7 +39,8 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
             format!("is {to}, which is not after 1970-01-01: check the year"),
         ));
     }
-    let cursor = parse_cursor(call.http.uri().query(), range.after.clone())?;
+    let cursor = parse_cursor(query, range.after.clone())?;
+    let skips_leased = find_flag(query, "skip_leased")?;
     refuse_preconditions(call.http.headers())?;
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
     let wanted = range.clone();
@@ -55,7 +55,7 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         ));
     }
     let report = UndoReport { from, to, ..UndoReport::default() };
-    let undo = Undo::new(range.all_keys().bounds(), from, to, cursor);
+    let undo = Undo::new(range.all_keys().bounds(), from, to, cursor, skips_leased);
     Request { worker, call, permit, deadline, undo, report, reached: from }.run(range, times).await
 }
 
@@ -74,7 +74,7 @@ impl Request<'_> {
     async fn run(mut self, range: HistoryParams, times: Times) -> Result<Reply, Problem> {
         let is_continuation = range.after.is_some() || self.undo.cursor().pass != Pass::All;
         let result = self.apply_batches().await;
-        let next = next_path(range, &self.report, self.undo.cursor());
+        let next = next_path(range, &self.report, &self.undo);
         let mut report = self.report;
         if let Err(mut problem) = result {
             let is_unknown = problem.applied == Some(Effect::Unknown);
@@ -137,6 +137,7 @@ impl Request<'_> {
             }
             UndoOutcome::Reordered => Ok(()),
             UndoOutcome::Conflict(key) => Err(conflict(key, self.report.from)),
+            UndoOutcome::Leased(key) => Err(leased(&key)),
         }
     }
 }
@@ -149,6 +150,14 @@ fn conflict(key: Option<Key>, from: Revision) -> Problem {
     )
 }
 
+fn leased(key: &Key) -> Problem {
+    let detail = format!(
+        "the key {} has or had a lease, so it cannot be undone: to undo the other keys, give --skip-leased, or skip_leased=true",
+        echo(key.as_bytes())
+    );
+    Problem::new(Code::Conflict, detail)
+}
+
 fn parse_cursor(query: Option<&str>, after: Option<Key>) -> Result<UndoCursor, Problem> {
     let grow_after = find_key(query, "grow_after")?;
     let pass = find(query, "pass", |name| match name {
@@ -159,7 +168,10 @@ fn parse_cursor(query: Option<&str>, after: Option<Key>) -> Result<UndoCursor, P
     Ok(UndoCursor { pass: pass?.unwrap_or(Pass::All), after, grow_after })
 }
 
-fn next_path(range: HistoryParams, &UndoReport { from, to, .. }: &UndoReport, cursor: &UndoCursor) -> String {
+fn next_path(range: HistoryParams, &UndoReport { from, to, .. }: &UndoReport, undo: &Undo) -> String {
+    let cursor = undo.cursor();
+    let all = if range.prefix.is_none() { "&all=true" } else { "" };
+    let skip_leased = if undo.skips_leased() { "&skip_leased=true" } else { "" };
     let rest = HistoryParams { after: cursor.after.clone(), ..range }.continuation(Revisions { from, to });
     let pass = match (cursor.pass, &cursor.grow_after) {
         (Pass::All, _) => String::new(),
@@ -169,5 +181,5 @@ fn next_path(range: HistoryParams, &UndoReport { from, to, .. }: &UndoReport, cu
         }
         (Pass::Grow, _) => "&pass=grow".into(),
     };
-    format!("/v1/undo?{rest}{pass}")
+    format!("/v1/undo?{rest}{all}{skip_leased}{pass}")
 }

@@ -70,7 +70,9 @@ impl HistoryParams {
 
     /// The query for the remaining keys. It has revisions in place of times, so it means the same later and on other nodes.
     pub(crate) fn continuation(&self, Revisions { from, to }: Revisions) -> String {
-        let query = format!("prefix={}&from={from}&to={to}", percent_encode(self.prefix(), ESCAPED));
+        let prefix =
+            self.prefix.as_ref().map(|prefix| format!("prefix={}&", percent_encode(prefix, ESCAPED)));
+        let query = format!("{}from={from}&to={to}", prefix.unwrap_or_default());
         match &self.after {
             Some(last) => format!("{query}&after={}", percent_encode(last.as_bytes(), ESCAPED)),
             None => query,

@@ -165,6 +165,20 @@ pub(crate) fn find_key(query: Option<&str>, name: &'static str) -> Result<Option
     Ok(find_bytes(query, name)?.map(Key::new).transpose()?)
 }
 
+/// Returns the prefix of a request that changes something. It is empty only for `all=true`, because an empty parameter may come from an
+/// unset variable.
+pub(crate) fn find_prefix_or_all(query: Option<&str>) -> Result<Bytes, Problem> {
+    match (find_bytes(query, "prefix")?, find_flag(query, "all")?) {
+        (Some(prefix), false) if !prefix.is_empty() => Ok(prefix),
+        (None, true) => Ok(Bytes::new()),
+        (Some(_), true) => Err(Problem::parameter("all", "cannot be combined with prefix")),
+        (_, false) => Err(Problem::parameter(
+            "prefix",
+            "is required and must not be empty; for all keys, give all=true instead",
+        )),
+    }
+}
+
 /// A parameter that [`Params`] leaves to the route. `parse` gets its encoded value.
 pub(crate) fn find<T>(
     query: Option<&str>,

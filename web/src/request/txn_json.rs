@@ -81,6 +81,8 @@ enum OperationJson {
         key_base64: Option<String>,
         prefix: Option<String>,
         prefix_base64: Option<String>,
+        #[serde(default)]
+        all: bool,
     },
     Get {
         key: Option<String>,
@@ -162,8 +164,8 @@ impl OperationJson {
                     with_before: false,
                 })
             }
-            Self::Delete { key, key_base64, prefix, prefix_base64 } => {
-                key_set([key, key_base64], [prefix, prefix_base64]).map(Operation::delete)
+            Self::Delete { key, key_base64, prefix, prefix_base64, all } => {
+                deleted_keys([key, key_base64], [prefix, prefix_base64], all).map(Operation::delete)
             }
             Self::Get { key, key_base64, prefix, prefix_base64, limit } => {
                 let keys = key_set([key, key_base64], [prefix, prefix_base64])?;
@@ -193,9 +195,34 @@ type Encoded = [Option<String>; 2];
 fn key_set(key: Encoded, prefix: Encoded) -> Result<KeySet, Problem> {
     match (bytes("key", key)?, bytes("prefix", prefix)?) {
         (Some(key), None) => Ok(KeySet::One(Key::new(key)?)),
-        (None, Some(prefix)) if prefix.is_empty() => Ok(KeySet::Range(KeyBounds::default())),
-        (None, Some(prefix)) => Ok(KeySet::Range(KeyBounds::prefix(Key::new(prefix)?.as_bytes()))),
+        (None, Some(prefix)) => keys_with_prefix(prefix),
         _ => Err(invalid("give either a key or a prefix")),
+    }
+}
+
+/// Only `all` deletes all keys, because an empty prefix may come from an unset variable.
+fn deleted_keys(key: Encoded, prefix: Encoded, all: bool) -> Result<KeySet, Problem> {
+    let all_keys = KeySet::Range(KeyBounds::default());
+    if all {
+        return match key.iter().chain(&prefix).all(Option::is_none) {
+            true => Ok(all_keys),
+            false => Err(invalid("all cannot be combined with a key or a prefix")),
+        };
+    }
+    match key_set(key, prefix)? {
+        keys if keys == all_keys => {
+            Err(invalid("the prefix of a delete must not be empty; for all keys, give \"all\":true instead"))
+        }
+        keys => Ok(keys),
+    }
+}
+
+/// # Errors
+/// 413 `key_too_large`.
+pub(crate) fn keys_with_prefix(prefix: Bytes) -> Result<KeySet, Problem> {
+    match prefix.is_empty() {
+        true => Ok(KeySet::Range(KeyBounds::default())),
+        false => Ok(KeySet::Range(KeyBounds::prefix(Key::new(prefix)?.as_bytes()))),
     }
 }
 

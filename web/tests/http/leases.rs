@@ -146,16 +146,32 @@ fn an_overloaded_node_still_renews_leases() {
 }
 
 #[test]
-fn undo_leaves_leased_keys_alone() {
+fn undo_leaves_out_leased_keys_only_if_asked() {
     let server = TestServer::start();
     let ended = server.put("/v1/kv/ended?ttl=30s", "");
     let revision = ended.ok()["revision"].take();
     server.delete(&format!("/v1/leases/{}", lease_of(ended))).ok();
     server.put("/v1/kv/live?ttl=30s", "").ok();
     server.put("/v1/kv/plain", "").ok();
-    let report = server.post(&format!("/v1/undo?prefix=&to={revision}"), "").ok();
+    let undo = format!("/v1/undo?all=true&to={revision}");
+    let problem = server.post(&undo, "").problem(409, "conflict");
+    assert!(problem["detail"].as_str().unwrap().contains("skip_leased=true"), "{problem}");
+    assert_eq!(server.fake.keys(), 2);
+    let report = server.post(&format!("{undo}&skip_leased=true"), "").ok();
     assert!(report["complete"] == true && report["leased"] == 2, "{report}");
     assert!(server.fake.keys() == 1 && server.fake.value(b"live").is_some());
+}
+
+#[test]
+fn undo_makes_a_key_permanent_again() {
+    let server = TestServer::start().upgraded();
+    for value in ["other", "blue"] {
+        let revision = server.put("/v1/kv/color", "blue").ok()["revision"].take();
+        server.put("/v1/kv/color?ttl=1h", value).ok();
+        server.post(&format!("/v1/undo?prefix=color&to={revision}"), "").ok();
+        let read = server.get("/v1/kv/color");
+        assert_eq!((&read.body[..], read.header("vault-lease")), (&b"blue"[..], None), "{value}");
+    }
 }
 
 #[test]

@@ -51,6 +51,50 @@ fn a_read_ignores_the_cache_buster() {
 }
 
 #[test]
+fn no_change_takes_an_empty_prefix_for_all_keys() {
+    let server = TestServer::start().upgraded();
+    server.put("/v1/kv/a", "1").ok();
+    for keys in
+        ["", "prefix", "prefix=", "prefix=&all=false", "all=", "prefix=&all=true", "prefix=a&all=true"]
+    {
+        for (method, start, body) in [
+            ("DELETE", "/v1/kv?", ""),
+            ("POST", "/v1/undo?to=1&", ""),
+            ("POST", "/v1/copy?to=b&", ""),
+            ("POST", "/v1/move?to=b&", ""),
+            ("PUT", "/v1/quotas?", r#"{"keys_max":0}"#),
+            ("DELETE", "/v1/quotas?", ""),
+        ] {
+            let answer = server.call(method, &format!("{start}{keys}"), "", Some(body.as_bytes()));
+            assert_eq!(answer.status, 400, "{method} {start}{keys}");
+        }
+    }
+    for keys in
+        ["", r#""prefix":"""#, r#""prefix_base64":"""#, r#""all":false"#, r#""prefix":"a","all":true"#]
+    {
+        let txn = format!(r#"{{"then":[{{"delete":{{{keys}}}}}]}}"#);
+        server.post("/v1/txn", format!(r#"{{"then":[{{"txn":{txn}}}]}}"#)).problem(400, "invalid_json");
+        server.post("/v1/txn", txn).problem(400, "invalid_json");
+    }
+    assert_eq!(server.fake.keys(), 1);
+}
+
+#[test]
+fn the_word_all_means_all_keys() {
+    let server = TestServer::start().upgraded();
+    let revision = server.post("/key", r#"{"a":"1","z":"2"}"#).ok()["revision"].take();
+    assert_eq!(server.delete("/v1/kv?all=true").ok()["deleted"], 2);
+    server.post(&format!("/v1/undo?all=true&to={revision}"), "").ok();
+    assert_eq!(
+        server.post("/v1/txn", r#"{"then":[{"delete":{"all":true}}]}"#).ok()["results"][0]["deleted"],
+        2
+    );
+    server.put("/v1/quotas?all=true", r#"{"keys_max":0}"#).ok();
+    server.put("/v1/kv/a", "1").problem(409, "over_quota");
+    assert_eq!(server.delete("/v1/quotas?all=true").ok()["existed"], true);
+}
+
+#[test]
 fn wrong_method_for_a_key_names_the_right_route() {
     let server = TestServer::start();
     for (method, target) in [("PUT", "/key/foo"), ("POST", "/key/foo"), ("POST", "/v1/kv/foo")] {

@@ -92,7 +92,7 @@ fn answers_are_as_described() {
         ("GET", "/v1/diff?from=3&limit=1", "/v1/diff", ""),
         ("GET", "/v1/history?key=a&limit=1", "/v1/history", ""),
         ("GET", "/v1/usage", "/v1/usage", ""),
-        ("POST", "/v1/undo?prefix=&to=3", "/v1/undo", ""),
+        ("POST", "/v1/undo?all=true&to=3", "/v1/undo", ""),
         ("POST", "/v1/compact", "/v1/compact", r#"{"revision":2}"#),
         ("GET", "/status", "/status", ""),
         ("GET", "/v1/members", "/v1/members", ""),

@@ -91,7 +91,7 @@ fn mistakes_are_named_and_nothing_is_applied() {
         (r#"{"then":[{"get":{"key":"a"},"delete":{"key":"a"}}]}"#, "column"),
         (r#"{"then":[{"get":{"key_base64":"!"}}]}"#, "not base64"),
         (r#"{"else":[{"get":{"key":"a"}},{"delete":{}}]}"#, "else[1]: give either"),
-        (r#"{"then":[{"set":{"key":"a","value":""}},{"delete":{"prefix":""}}]}"#, "sets and deletes"),
+        (r#"{"then":[{"set":{"key":"a","value":""}},{"delete":{"all":true}}]}"#, "sets and deletes"),
     ] {
         let problem = server.post("/v1/txn", body).problem(400, "invalid_json");
         assert!(

@@ -117,6 +117,15 @@ fn a_part_with_an_unknown_outcome_is_reported_as_such() {
 }
 
 #[test]
+fn the_next_request_of_an_undo_keeps_its_flags() {
+    let server = with_deleted_keys(TestServer::start(), 129);
+    server.fake.hold_batches();
+    server.fake.batch_permits.add_permits(1);
+    let report = server.post("/v1/undo?all=true&to=2&skip_leased=true", "").ok();
+    assert_eq!(report["next"], "/v1/undo?from=3&to=2&after=k127&all=true&skip_leased=true");
+}
+
+#[test]
 fn an_undo_ends_with_its_token() {
     let server = with_deleted_keys(TestServer::secure(|_, _| ()), 300);
     let token = server.token("app", Grants { write: vec!["k".into()], ..Grants::default() }, None);

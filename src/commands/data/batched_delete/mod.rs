@@ -15,7 +15,6 @@ use vaultdb_kv::limits::TXN_LIST_MAX;
 
 use self::plan::{split, Batch, Piece, Plan, Step, BATCH_KEYS_MAX};
 use crate::commands::output::{count_keys, remark, show_duration, Output};
-use crate::commands::prefix::explain_no_match;
 use crate::commands::programs::outage::is_outage;
 use crate::commands::progress;
 use crate::failure::Failure;
@@ -49,9 +48,6 @@ impl Report {
 pub async fn delete_in_batches(cluster: &Cluster, prefix: &[u8], output: Output) -> Result<(), Failure> {
     // This request gets no further retries, so that a wrong address or token is reported at once.
     let (keys, revision) = count_prefix(cluster, prefix).await.map_err(StepError::into_failure)?;
-    if keys == 0 {
-        explain_no_match(prefix);
-    }
     let progress = progress::of_keys("deleting");
     progress::set_total(&progress, keys);
     let deletion = Deletion {
@@ -133,7 +129,7 @@ impl Deletion<'_> {
     }
 
     async fn delete(&mut self, batch: &Batch) -> Result<(), StepError> {
-        let then = batch.pieces.iter().map(|piece| Operation::delete(piece.keys())).collect();
+        let then = batch.pieces.iter().map(Piece::deletion).collect();
         let response = match self.cluster.txn(&Txn { then, ..Txn::default() }).await {
             Ok(response) => response,
             Err(error) => {

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use vaultdb_client::Keys;
+use vaultdb_client::{Keys, Operation};
 use vaultdb_kv::limits::TXN_LIST_MAX;
 
 /// Other writes wait while a node applies a batch, so it stays small even if there is space for more.
@@ -22,6 +22,13 @@ impl Piece {
         match self {
             Piece::Key(key) => Keys::one(key),
             Piece::Prefix(prefix) => Keys::prefix(prefix),
+        }
+    }
+
+    pub fn deletion(&self) -> Operation {
+        match self {
+            Piece::Prefix(prefix) if prefix.is_empty() => Operation::delete_all(),
+            _ => Operation::delete(self.keys()),
         }
     }
 }

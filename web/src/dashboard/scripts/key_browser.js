@@ -15,6 +15,7 @@ const keyBrowser = (() => {
 
   const report = (tone, text) => setResult($('key-result'), tone, text);
   const typedPrefix = () => bytes.fromName($('prefix').value);
+  const narrowestPrefix = () => (keyFolder.current().startsWith(typedPrefix()) ? keyFolder.current() : typedPrefix());
 
   function remember(isTentative) {
     const selection = shown ? { key: shown.key, show: isHistory && 'history' } : { folder };
@@ -188,7 +189,7 @@ const keyBrowser = (() => {
     typing = setTimeout(() => search(true), TYPING_PAUSE_MS);
   });
   $('key-new').addEventListener('click', create);
-  $('key-changes').addEventListener('click', () => keyChanges.open(typedPrefix()));
+  $('key-changes').addEventListener('click', () => keyChanges.open(narrowestPrefix()));
   $('key-edit').addEventListener('click', () => keyEditor.edit(shown, showSaved));
   $('key-history').addEventListener('click', () => {
     showPane(!isHistory);

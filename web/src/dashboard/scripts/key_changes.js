@@ -16,12 +16,21 @@ const keyChanges = (() => {
 
   const path = (route, parameters) => `/v1/${route}?${bytes.toQuery({ prefix, ...parameters })}`;
 
+  // An undo cannot restore a key that had a lease, nor delete one that was created with a lease.
+  const isLeased = ({ before, after }) => Boolean((before ?? after).lease);
+
+  // `mayHaveLeased` tells whether the list marks a key as not undone, or has more keys than it shows.
+  function undoPathFor(revisions, mayHaveLeased) {
+    const keys = prefix ? { prefix } : { all: true };
+    return `/v1/undo?${bytes.toQuery({ ...keys, ...revisions, ...(mayHaveLeased && { skip_leased: true }) })}`;
+  }
+
   function createRow({ before, after, lines, ...item }) {
     const key = keyApi.field(item, 'key');
     const link = make('a', { class: 'key-name', href: address.of('keys', { prefix, key, show: 'history' }) }, bytes.toName(key));
     link.addEventListener('click', () => $('changes').close());
     const what = before && after ? 'Changed' : after ? 'Created' : 'Deleted';
-    const lease = before?.lease || after?.lease ? ' · Has a lease: not undone' : '';
+    const lease = isLeased({ before, after }) ? ' · Has a lease: not undone' : '';
     return make('li', {}, make('p', { class: 'bar' }, link, make('span', { class: 'hint' }, what + lease)), diffView.create(lines));
   }
 
@@ -61,7 +70,7 @@ const keyChanges = (() => {
     }
     const { from, from_ms: fromMs, to, changes, next } = body;
     progress = { keys: 0, leased: 0, revert: null, isUncertain: false };
-    showRows(changes, changes.length ? path('undo', { from: to, to: from }) : null);
+    showRows(changes, changes.length ? undoPathFor({ from: to, to: from }, Boolean(next) || changes.some(isLeased)) : null);
     showAuthors(number, from, to);
     const time = fromMs === undefined ? '' : ` (${format.dateTime(fromMs)})`;
     const changed = `${format.plural(changes.length, 'key')} changed from revision ${from}${time} to ${to}.`;
@@ -101,7 +110,8 @@ const keyChanges = (() => {
     else {
       $('changes').querySelector('.cancel').focus();
       showRows([], null);
-      report('good', `Done: ${done()}.`);
+      if (progress.leased) report('warn', `Done in part: ${done()}.`);
+      else report('good', `Done: ${done()}.`);
     }
   }
 

@@ -110,5 +110,5 @@ const keyFolder = (() => {
   $('folder-copy').addEventListener('click', () => open('Copy', copy.bind(null, folder)));
   $('folder-delete').addEventListener('click', offerDelete);
 
-  return { show };
+  return { show, current: () => folder };
 })();
