@@ -13,7 +13,7 @@ use super::format::{Format, Writer};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{for_stdout, remark, show_key};
 use crate::commands::pages::{Paged, Pages};
-use crate::commands::prefix::{find_neighbors, PrefixArgs};
+use crate::commands::prefix::{find_neighbors, neighbors_among, warn_and_ask, PrefixArgs};
 use crate::commands::progress;
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
@@ -28,6 +28,9 @@ pub struct ExportArgs {
     /// Write the keys without the prefix
     #[arg(long)]
     strip_prefix: bool,
+    /// Go on although the prefix covers several folders
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     pub from: FromArgs,
     #[command(flatten)]
@@ -63,9 +66,10 @@ impl ExportArgs {
         writer: &mut Writer,
     ) -> Result<(), Failure> {
         if let Some(saved) = self.from.read(&KeyBounds::prefix(prefix)).await? {
+            warn_and_ask(neighbors_among(prefix, saved.items()?)?, self.yes)?;
             return self.write_pages(Paged(saved.items()?), prefix, out, writer).await;
         }
-        find_neighbors(cluster, prefix).await?.inspect(|warning| remark(warning));
+        warn_and_ask(find_neighbors(cluster, prefix).await?, self.yes)?;
         self.write_pages(cluster.list(prefix).await?, prefix, out, writer).await
     }
 

@@ -21,7 +21,8 @@ use super::spool::{Spooling, IN_MEMORY_BYTES_MAX};
 use super::update::Update;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{can_ask, confirm_unless, count_keys, remark, shell_word, show_key};
+use crate::commands::output::{count_keys, remark, shell_word, show_key};
+use crate::commands::prefix::warn_and_ask;
 use crate::commands::progress;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, locate, take_stdin};
@@ -115,8 +116,8 @@ impl ImportArgs {
         if self.dry_run {
             return update.dry_run(cluster).await?.print(format, leased, output);
         }
-        self.confirm(pruned_prefix.and_then(doubt_of_prefix))?;
-        self.confirm(update.doubt_of_error_response(self.added_prefix()))?;
+        warn_and_ask(pruned_prefix.and_then(doubt_of_prefix), self.yes)?;
+        warn_and_ask(update.doubt_of_error_response(self.added_prefix()), self.yes)?;
         let equal = update.drop_equal(cluster).await?;
         update.write(cluster).await?;
         let (imported, deleted) = (update.records.len() as u64, update.pruned.len());
@@ -134,17 +135,6 @@ impl ImportArgs {
             (false, true) => Err(Failure::usage("give --prune a prefix or --all, not both")),
             _ => Ok(Some(prefix)),
         }
-    }
-
-    fn confirm(&self, doubt: Option<String>) -> Result<(), Failure> {
-        let Some(doubt) = doubt.filter(|_| !self.yes) else { return Ok(()) };
-        if !can_ask() {
-            return Err(Failure::Other(format!(
-                "{doubt}. Nothing was imported: if that is meant, give --yes"
-            )));
-        }
-        remark(&doubt);
-        confirm_unless(self.yes, "go on")
     }
 
     async fn compare(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {

@@ -14,7 +14,7 @@ use vaultdb_kv::units::parse_duration;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{remark, show_key};
-use crate::commands::prefix::{neighbors_warning, warn_and_ask, PrefixArgs};
+use crate::commands::prefix::{neighbors_warning, warn_and_ask, PrefixOrAll};
 use crate::commands::programs::bursts::{Bursts, Watched};
 use crate::commands::programs::outage::RetryPolicy;
 use crate::commands::programs::stopping::{Policy, Stop};
@@ -42,10 +42,7 @@ Example:
 #[command(after_help = AFTER_HELP)]
 pub struct RunArgs {
     #[command(flatten)]
-    prefix: PrefixArgs,
-    /// Pass all keys of the cluster, instead of those with a prefix
-    #[arg(long)]
-    all: bool,
+    prefix: PrefixOrAll,
     /// Stop the command and start it again when the environment variables change
     #[arg(long)]
     restart: bool,
@@ -76,7 +73,7 @@ struct Start {
 
 impl RunArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let prefix = self.chosen_prefix()?;
+        let prefix = self.prefix.get()?;
         if self.restart {
             return self.supervise(cluster, prefix).await;
         }
@@ -84,17 +81,6 @@ impl RunArgs {
         // The program takes the place of this process, and so gets its terminal and its signals.
         let error = to_command(&self.command).envs(environment(&variables)).exec();
         Err(not_started(&self.command[0], &error))
-    }
-
-    fn chosen_prefix(&self) -> Result<&[u8], Failure> {
-        let prefix = self.prefix.given()?.unwrap_or_default();
-        match (prefix.is_empty(), self.all) {
-            (true, false) => {
-                Err(Failure::usage("give a prefix that is not empty, such as app/, or --all for all keys"))
-            }
-            (false, true) => Err(Failure::usage("give a prefix or --all, not both")),
-            _ => Ok(prefix),
-        }
     }
 
     async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
@@ -163,7 +149,7 @@ impl RunArgs {
     fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Result<Variables, String> {
         match self.variables.convert(prefix, items)? {
             variables if !variables.is_empty() => Ok(variables),
-            _ if self.all => Err("the cluster has no key".into()),
+            _ if prefix.is_empty() => Err("the cluster has no key".into()),
             _ => {
                 Err(format!("no key has the prefix {}: check it, or write the keys first", show_key(prefix)))
             }

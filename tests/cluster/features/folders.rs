@@ -295,7 +295,9 @@ fn every_command_takes_a_prefix_in_both_ways() {
     let dry_run = output_of(&cluster, "mv --prefix qa/ dev/ --dry-run");
     assert_eq!(dry_run, "qa/host -> dev/host\ndry run: 1 key would be moved");
     for (line, code, warning) in [
-        ("export shop", 0, "also covers shop-admin/"),
+        ("export shop", 1, "also covers shop-admin/"),
+        ("export shop --yes", 0, "also covers shop-admin/"),
+        ("run shop -- true", 1, "also covers shop-admin/"),
         ("undo --prefix --to 1", 2, "it needs a value"),
         ("undo --to 1", 2, "give a prefix"),
     ] {
