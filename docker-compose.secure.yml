@@ -1,7 +1,7 @@
 # A cluster of three nodes with TLS and access tokens, for production. HTTPS is on ports 11000 to 11002, the etcd API on
 # 2379 to 2381.
 #
-#   openssl rand -base64 32 > cluster-secret && sudo chown 10001 cluster-secret
+#   (umask 077; openssl rand -base64 32 > cluster-secret) && sudo chown 10001 cluster-secret
 #   docker compose -f docker-compose.secure.yml up -d
 #   docker compose -f docker-compose.secure.yml exec node0 cat /data/ca.pem > ca.pem
 #   TOKEN="$(docker compose -f docker-compose.secure.yml exec -T node0 vaultdb token admin /data)"

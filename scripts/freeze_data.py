@@ -316,7 +316,7 @@ def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
 def freeze_node(binary: Path, target: Path) -> None:
     with running(binary, 1) as cluster:
         fill(cluster)
-        operator = cluster.call("POST", "/v1/tokens", {"name": "backups", "read": [""], "operator": True})["token"]
+        operator = cluster.call("POST", "/v1/tokens", {"name": "backups", "operator": True})["token"]
         found = contents(cluster)
         for name, flags in [("node.backup", []), ("node.sealed.backup", ["--token", operator]), ("node.db", ["--format", "etcd"])]:
             cluster.run("backup", "save", str(target / name), "--from", f"{HOST}:{HTTP_PORT}", *flags)

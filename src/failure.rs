@@ -7,7 +7,7 @@ use vaultdb_client::{RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
 use vaultdb_consensus::offline::OfflineError;
 use vaultdb_kv::pinned_path::as_given;
-use vaultdb_kv::text::without_tokens;
+use vaultdb_kv::text::without_credentials;
 use vaultdb_storage::BackupError;
 
 use crate::advice::{self, with_advice};
@@ -65,7 +65,7 @@ impl Failure {
         // A fatal error is about the node's own files, and not about a path that the user has given.
         let is_fatal = matches!(self, Failure::Fatal(_));
         let advice = advice::for_system_error(&message).filter(|_| !is_fatal);
-        let line = format!("vaultdb: {}\n", escape_text(&without_tokens(&with_advice(message, advice))));
+        let line = format!("vaultdb: {}\n", escape_text(&without_credentials(&with_advice(message, advice))));
         // The exit code must be right even if nobody reads the message.
         let _ = QueuedStderr.write_all(line.as_bytes());
         code

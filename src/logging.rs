@@ -8,6 +8,7 @@ use env_logger::fmt::Formatter;
 use env_logger::{Target, WriteStyle};
 use jiff::Timestamp;
 use vaultdb_kv::pinned_path::as_given;
+use vaultdb_kv::text::without_credentials;
 
 use crate::escape::escape_text;
 use crate::repeated_logs::{RepeatedLogs, AUDIT};
@@ -46,9 +47,12 @@ pub fn start_logging(filter: &str) {
 /// Formats a line as env_logger usually does. A log without colors has a plain `level_style`.
 fn format_line(time: Timestamp, level_style: Style, record: &log::Record<'_>) -> String {
     let dim = if level_style.is_plain() { Style::new() } else { AnsiColor::BrightBlack.on_default() };
+    let text = as_given(record.args());
+    // The audit log must name keys and users exactly, even those that look like a credential.
+    let text = if record.target() == AUDIT { text } else { without_credentials(&text) };
     // Lines quote what others have sent, such as the address of a member that an earlier release admitted unchecked.
     // Further lines are indented, so that none of them passes for an entry of its own.
-    let text = escape_text(&as_given(record.args())).replace('\n', "\n    ");
+    let text = escape_text(&text).replace('\n', "\n    ");
     let level = record.level();
     let target = record.target();
     format!("{dim}[{dim:#}{time:.3} {level_style}{level:<5}{level_style:#} {target}{dim}]{dim:#} {text}\n")
@@ -66,5 +70,13 @@ mod tests {
             format_line(Timestamp::UNIX_EPOCH, Style::new(), &record),
             "[1970-01-01T00:00:00.000Z WARN  vaultdb] a\n    b\\x07\n"
         );
+    }
+
+    #[test]
+    fn a_line_has_no_token_and_no_password() {
+        let message = format_args!("vdb_0123456789abcdef0123456789abcdef at http://ada:secret@host");
+        let record = log::Record::builder().args(message).build();
+        let line = format_line(Timestamp::UNIX_EPOCH, Style::new(), &record);
+        assert!(line.ends_with("] vdb_… at http://ada:…@host\n"), "{line}");
     }
 }

@@ -32,7 +32,7 @@ use crate::etcd_mode::{refuse_directory_of_etcd, EtcdSetup};
 use crate::failure::Failure;
 use crate::logging::start_logging;
 use crate::memory::Memory;
-use crate::node_options::{disk_settings, log_options, store_options, NodeSetup};
+use crate::node_options::{disk_settings, NodeSetup};
 use crate::panics::exit_on_fatal_panics;
 use crate::parent_process::exit_with_parent;
 use crate::security::{print_first_steps, Mode, Security};
@@ -85,7 +85,7 @@ pub fn run_prepared(
     };
     let mode = match config.mode {
         NodeMode::Etcd => Mode::Plain,
-        NodeMode::Native => Mode::of(&config, store_options(shares), log_options(&config, shares))?,
+        NodeMode::Native => Mode::of(&config)?,
     };
     let listeners = Listeners::bind(&config, etcd)?;
     if let Some(bytes) = shares.socket_buffer_bytes {
@@ -169,14 +169,13 @@ async fn serve(
 /// Reads and checks the security files, and only then writes. So a start that fails on a mistake keeps its ballast. A node that joins
 /// waits here for the cluster secret.
 async fn prepare_directory(mode: Mode, config: &Config) -> Result<Option<Security>, Failure> {
-    let is_legacy = mode == Mode::Legacy;
     let security = Security::load(mode, config).await?;
     if let Some(data_dir) = config.disk_dir() {
         if let Err(error) = make_room_to_start(&data_dir, &disk_settings(config)) {
             log::warn!("disk: cannot release a part of the ballast file: {error}");
         }
     }
-    Security::save(security.as_ref(), is_legacy, config).await?;
+    Security::save(security.as_ref(), config).await?;
     Ok(security)
 }
 
@@ -240,8 +239,8 @@ async fn announce_ready(consensus: Consensus, node: NodeHandle, config: Config, 
     rt::spawn(node.clone().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()));
     wait_for_leader(&consensus).await;
     node.wait_started().await;
-    if let Some(security) = security.as_ref().filter(|security| security.has_new_secret) {
-        print_first_steps(&config, security).await;
+    if security.as_ref().is_some_and(|security| security.has_new_secret) {
+        print_first_steps(&config);
     }
     let scheme = if security.is_some() { "https" } else { "http" };
     log::info!("ready: {scheme}://{}", config.advertise_haddr);

@@ -1,5 +1,7 @@
 //! The JSON that nodes exchange, as far as callers need it. Unknown fields are ignored.
 
+use std::ops::Not;
+
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{Grants, NodeId, Revision, Versions};
 
@@ -68,11 +70,21 @@ pub struct Deleted {
 }
 
 /// Body of `POST /v1/tokens`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct NewToken {
     pub name: String,
+    /// An empty prefix is refused.
     #[serde(flatten)]
     pub grants: Grants,
+    /// Whether the token may read all keys.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub read_all: bool,
+    /// Whether the token may write and read all keys.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub write_all: bool,
+    /// Whether a `*` in a prefix is meant as that character. Otherwise such a prefix is refused.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub literal: bool,
     /// Such as `24h`. `None`: as long as the kind of token allows.
     pub ttl: Option<String>,
 }

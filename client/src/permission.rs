@@ -21,7 +21,7 @@ type Fields = BTreeMap<String, String>;
 #[serde(try_from = "Fields", into = "Fields")]
 pub enum Scope {
     Key(Bytes),
-    /// The empty prefix means all keys.
+    /// A role shows a permission for all keys as the empty prefix. To grant one, use [`Scope::all`].
     Prefix(Bytes),
     /// `end` is exclusive.
     Range {
@@ -47,6 +47,23 @@ enum RightsJson {
 }
 
 impl Scope {
+    /// Returns the scope of all keys.
+    pub fn all() -> Self {
+        Self::below(None)
+    }
+
+    /// Returns the scope from the first key to an optional, exclusive end.
+    pub fn below(end: Option<Bytes>) -> Self {
+        Scope::Range { start: Bytes::from_static(ZERO), end }
+    }
+
+    /// Returns the key, the prefix or the start.
+    #[doc(hidden)]
+    pub fn beginning(&self) -> &[u8] {
+        let (Scope::Key(beginning) | Scope::Prefix(beginning) | Scope::Range { start: beginning, .. }) = self;
+        beginning
+    }
+
     /// The key and the end, in etcd's notation.
     #[doc(hidden)]
     pub fn stored(&self) -> (Vec<u8>, Vec<u8>) {

@@ -26,6 +26,9 @@ pub struct UserInfo {
 pub struct RoleInfo {
     pub name: String,
     pub permissions: Vec<Permission>,
+    /// Whether its users may read metrics and the cluster view.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub monitor: bool,
 }
 
 #[derive(Deserialize)]
@@ -91,9 +94,29 @@ impl Users {
         self.change(Request::named(Method::DELETE, ROLES, name.as_bytes())).await
     }
 
-    /// Replaces the permission for the same keys.
+    /// Replaces the permission for the same keys. An empty prefix or start is refused, and so is a `*`.
     pub async fn grant_permission(&self, role: &str, permission: &Permission) -> Result<(), WriteError> {
         self.act(ROLES, role, "grant", permission).await
+    }
+
+    /// Like [`Users::grant_permission`], for keys in which a `*` is meant as that character.
+    pub async fn grant_literal_permission(
+        &self,
+        role: &str,
+        permission: &Permission,
+    ) -> Result<(), WriteError> {
+        let mut body = serde_json::to_value(permission).expect("strings are always JSON");
+        body["literal"] = true.into();
+        self.act(ROLES, role, "grant", &body).await
+    }
+
+    /// Lets the users of a role read metrics and the cluster view.
+    pub async fn grant_monitor(&self, role: &str) -> Result<(), WriteError> {
+        self.act(ROLES, role, "grant", &json!({ "monitor": true })).await
+    }
+
+    pub async fn revoke_monitor(&self, role: &str) -> Result<(), WriteError> {
+        self.act(ROLES, role, "revoke", &json!({ "monitor": true })).await
     }
 
     pub async fn revoke_permission(&self, role: &str, scope: &Scope) -> Result<(), WriteError> {

@@ -9,6 +9,10 @@ rule_files:
 scrape_configs:
   - job_name: vaultdb
     metrics_path: /metrics
+    # For a secure cluster, enable these lines. `vaultdb token create prometheus --monitor` prints a token that can read no key.
+    #scheme: https
+    #tls_config: {ca_file: ca.pem}
+    #authorization: {credentials_file: prometheus-token}
     static_configs:
       - targets:
           - node0:11000

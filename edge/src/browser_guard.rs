@@ -1,15 +1,10 @@
 //! Keeps web pages from using this node through the browser of somebody who can reach it.
 //!
 //! A page can send requests to any address, `localhost` included. Browsers then say that it is of another origin, unless the page's
-//! own name was made to resolve to this node (DNS rebinding). Such a request has that name as its `Host`, and the name is one that
-//! public DNS resolves.
+//! own name was made to resolve to this node (DNS rebinding). Such a request has that name as its `Host`. Devices in the local
+//! network decide where private names lead, so those are no safer than public ones.
 
 use std::net::IpAddr;
-
-/// Domains that public DNS does not delegate: by RFC 6761, RFC 6762 and RFC 8375, by decisions of ICANN (`internal`, `corp`, `home`),
-/// and that of services in Kubernetes. `example` is missing because it stands for public names in documentation.
-const PRIVATE_DOMAINS: [&str; 9] =
-    ["localhost", "test", "invalid", "local", "home.arpa", "internal", "corp", "home", "svc"];
 
 /// Why a request is refused.
 #[derive(Debug)]
@@ -51,10 +46,11 @@ impl BrowserGuard {
             return Err(Foreign::Host(host_name(host)));
         }
         // Pages cannot change these headers (W3C Fetch Metadata).
-        let is_from_other_site = matches!(first("sec-fetch-site"), Some("cross-site" | "same-site"));
+        let site = first("sec-fetch-site");
+        let is_from_other_site = matches!(site, Some("cross-site" | "same-site"));
         for origin in header("origin") {
-            // A development proxy passes on the origin of its own page. The browser has sent that request to the page's own site.
-            let is_proxied = |page| !is_from_other_site && is_loopback(host_name(page));
+            // A development proxy passes on the origin of its own page, and the browser says that it has called that page's origin.
+            let is_proxied = |page| site == Some("same-origin") && is_loopback(host_name(page));
             let page = text(origin).split_once("://").map(|(_, page)| page).filter(|page| !page.is_empty());
             if !page.is_some_and(|page| page.eq_ignore_ascii_case(host) || is_proxied(page)) {
                 return Err(Foreign::Origin { origin, host });
@@ -68,17 +64,16 @@ impl BrowserGuard {
     }
 
     fn accepts(&self, name: &str) -> bool {
-        // Not with a final dot: that makes it a top-level domain, and some of those have an address.
-        is_label(name)
+        // Only HTTP/1.0 may lack a name, and browsers do not speak it.
+        name.is_empty()
+            || is_loopback(name)
             // DNS cannot make the IP address of another site lead to this node.
             || relative(name).parse::<IpAddr>().is_ok()
             || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(relative(name)))
-            || PRIVATE_DOMAINS.iter().any(|domain| is_within(name, domain))
     }
 }
 
-/// Whether no other site has caused the request. A browser shows its user's certificate also for links and forms of other sites,
-/// and for pages that [`BrowserGuard::check`] takes for a development proxy.
+/// Whether no other site has caused the request. A browser shows its user's certificate also for links and forms of other sites.
 pub(crate) fn is_own_request<'a>(header: impl Fn(&'static str) -> Option<&'a [u8]>) -> bool {
     match header("sec-fetch-site") {
         Some(site) => matches!(site, b"same-origin" | b"none"),
@@ -104,18 +99,9 @@ fn relative(name: &str) -> &str {
     name.strip_suffix('.').unwrap_or(name)
 }
 
-/// Containers and the upstreams of proxies may have underscores.
-fn is_label(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
-}
-
-/// Whether `name` is `domain` or a name below it.
-fn is_within(name: &str, domain: &str) -> bool {
-    let mut labels = relative(name).rsplit('.');
-    domain.rsplit('.').all(|wanted| labels.next().is_some_and(|label| label.eq_ignore_ascii_case(wanted)))
-        && labels.all(is_label)
-}
-
+/// Browsers resolve `localhost` and the names below it without asking DNS (RFC 6761, section 6.3).
 fn is_loopback(name: &str) -> bool {
-    is_within(name, "localhost") || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    let is_localhost =
+        relative(name).rsplit('.').next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"));
+    is_localhost || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }

@@ -20,7 +20,7 @@ pub struct EdgeOptions {
     pub jwt: Option<Arc<JwtVerifier>>,
     /// Requests per second that this node takes from each token. More are refused with 429.
     pub rate_limit_per_token: Option<u32>,
-    /// Names by which clients may address this node, besides IP addresses and names outside public DNS. Ports are ignored.
+    /// Names by which clients may address this node, besides IP addresses and `localhost`. Ports are ignored.
     pub allowed_hosts: Vec<String>,
     /// The file of the audit log; without one, its lines go to the normal log.
     pub audit_log: Option<PathBuf>,
@@ -38,6 +38,8 @@ impl EdgeOptions {
     pub fn new(config: &Config, shares: &MemoryShares) -> Self {
         let own_hosts = [&config.haddr, &config.advertise_haddr].into_iter();
         let own_hosts = own_hosts.chain(&config.etcd_addr).chain(&config.advertise_etcd_addr);
+        // Members usually share these lists, and call each other by their names.
+        let own_hosts = own_hosts.chain(&config.peers).chain(&config.join);
         Self {
             certificates: None,
             jwt: None,

@@ -65,7 +65,7 @@ pub fn refusal(outcome: UserOutcome) -> Option<String> {
         UserOutcome::RoleExists => "the role already exists".into(),
         UserOutcome::RoleNotFound => "there is no such role".into(),
         UserOutcome::RoleNotGranted => "the user does not have this role".into(),
-        UserOutcome::PermissionNotGranted => "the role has no permission for exactly these keys".into(),
+        UserOutcome::PermissionNotGranted => "the role has no permission that is exactly this one".into(),
         UserOutcome::TokenExists => "an access token has this name: choose another, or revoke the token".into(),
         UserOutcome::RootNeeded => "authentication needs the user root with the role root".into(),
         UserOutcome::TooManyUsers => format!("a cluster has at most {USERS_MAX} users: delete one"),

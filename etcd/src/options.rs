@@ -44,6 +44,8 @@ pub struct FlagLimits {
     pub refuses_json: bool,
     /// Unless it is empty, requests with neither TLS nor gRPC must name one of these hosts.
     pub hosts: Vec<String>,
+    /// Whether such requests must name this node, as on the HTTP port.
+    pub needs_own_host: bool,
     /// Of a request that writes keys, as a message of Protocol Buffers.
     pub write_bytes_max: Option<usize>,
     pub learners_max: Option<usize>,

@@ -54,7 +54,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
     if room.is_err() && wire == Wire::Json {
         return empty(StatusCode::TOO_MANY_REQUESTS);
     }
-    let checked = room.and_then(|()| refuse_foreign(&worker, wire, &request));
+    let checked = room.and_then(|()| refuse_foreign(&worker, &client, wire, &request));
     let flags = &worker.shared.options.flags;
     let is_plain_json = wire == Wire::Json && !client.has_tls && !client.is_for_metrics;
     if is_plain_json && !names_one_of(&flags.hosts, &request) {
@@ -118,14 +118,20 @@ async fn skip_body(body: RequestBody, mut response: Answer) -> Answer {
 /// Refuses requests that a web page of another site may have sent.
 ///
 /// gRPC clients are exempt, because they send any name as the host. A browser cannot pass for one: it sends `Origin` with every POST.
-fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> Result<(), Error> {
+fn refuse_foreign(
+    worker: &Worker,
+    client: &Client,
+    wire: Wire,
+    request: &Request<Incoming>,
+) -> Result<(), Error> {
     let headers = request.headers();
     if wire == Wire::Grpc && !headers.contains_key(ORIGIN) {
         return Ok(());
     }
     let authority = request.uri().authority().map(|target| target.as_str());
     let values = |name: &'static str| headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
-    let any_name = worker.is_secure() || probes::is_public(request.uri().path());
+    let needs_own_host = !worker.is_secure() || worker.shared.options.flags.needs_own_host;
+    let any_name = client.has_tls || !needs_own_host || probes::is_public(request.uri().path());
     Ok(worker.shared.edge.browser_guard.check(authority, values, any_name)?)
 }
 

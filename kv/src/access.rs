@@ -31,6 +31,7 @@ pub struct Token {
     pub name: String,
     /// The SHA-256 of the text that clients send.
     pub hash: TokenHash,
+    #[serde(serialize_with = "encode_grants", deserialize_with = "decode_grants")]
     pub grants: Grants,
     /// The Unix time of the expiry, or `None` if the token never expires.
     pub expires_ms: Option<u64>,
@@ -66,12 +67,48 @@ pub struct Grants {
     /// The prefixes of the keys that may be written and read.
     #[serde(deserialize_with = "decode_prefixes")]
     pub write: Vec<String>,
+    /// This allows reading metrics and the cluster view, without the names of keys. It needs the cluster version
+    /// [`MONITORS`](crate::version::MONITORS).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub monitor: bool,
     /// This allows access to members, leadership, backups, metrics, events and faults.
     pub operator: bool,
     /// This allows everything, including the management of tokens.
     pub admin: bool,
     /// This allows adding one's own node to the cluster.
     pub join: bool,
+}
+
+const OPERATOR_BIT: u8 = 1;
+const MONITOR_BIT: u8 = 2;
+
+/// The positional encoding of [`Grants`].
+#[derive(Serialize, Deserialize)]
+struct StoredGrants {
+    #[serde(deserialize_with = "decode_prefixes")]
+    read: Vec<String>,
+    #[serde(deserialize_with = "decode_prefixes")]
+    write: Vec<String>,
+    /// Two grants share this byte, because a further field would change the encoding of every stored token.
+    cluster_bits: u8,
+    admin: bool,
+    join: bool,
+}
+
+fn encode_grants<S: serde::Serializer>(grants: &Grants, serializer: S) -> Result<S::Ok, S::Error> {
+    let Grants { read, write, monitor, operator, admin, join } = grants.clone();
+    let cluster_bits = u8::from(operator) * OPERATOR_BIT + u8::from(monitor) * MONITOR_BIT;
+    StoredGrants { read, write, cluster_bits, admin, join }.serialize(serializer)
+}
+
+fn decode_grants<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Grants, D::Error> {
+    let StoredGrants { read, write, cluster_bits, admin, join } = StoredGrants::deserialize(deserializer)?;
+    if cluster_bits > OPERATOR_BIT + MONITOR_BIT {
+        return Err(D::Error::custom("the token has an unknown grant"));
+    }
+    let monitor = cluster_bits & MONITOR_BIT != 0;
+    let operator = cluster_bits & OPERATOR_BIT != 0;
+    Ok(Grants { read, write, monitor, operator, admin, join })
 }
 
 fn decode_prefixes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
@@ -102,6 +139,8 @@ pub enum Need<'a> {
     NewLease,
     /// The request renews or revokes a lease of this owner.
     LeaseOf(Option<&'a str>),
+    /// The request reads metrics or the cluster view.
+    Monitor,
     Operator,
     Admin,
     Join,
@@ -139,6 +178,7 @@ impl fmt::Display for Need<'_> {
             Need::WriteKey(key) => write!(f, "writing the key \"{}\"", key.as_bytes().escape_ascii()),
             Need::NewLease => f.write_str("writing any key, which a lease requires"),
             Need::LeaseOf(_) => f.write_str("the leases of other tokens (admin)"),
+            Need::Monitor => f.write_str("watching the cluster (monitor)"),
             Need::Operator | Need::Compact | Need::ListLeases => {
                 f.write_str("operating the cluster (operator)")
             }
@@ -157,12 +197,37 @@ pub fn pattern_warning(prefix: &str) -> Option<String> {
     ))
 }
 
-impl Grants {
-    /// See [`pattern_warning`].
-    pub fn pattern_warnings(&self) -> Vec<String> {
-        self.read.iter().chain(&self.write).filter_map(|prefix| pattern_warning(prefix)).collect()
-    }
+/// The words with which a command or a request says that it means a doubtful grant.
+#[derive(Debug, Clone, Copy)]
+pub struct GrantWords {
+    /// This word grants all keys.
+    pub all: &'static str,
+    /// This word makes a `*` an ordinary character.
+    pub literal: &'static str,
+}
 
+impl GrantWords {
+    /// Refuses an empty prefix, which is often an unset variable, and a prefix that looks like a pattern.
+    ///
+    /// # Errors
+    /// The text names the word that resolves the doubt.
+    pub fn check(self, prefix: &[u8], is_literal: bool) -> Result<(), String> {
+        let Self { all, literal } = self;
+        if prefix.is_empty() {
+            return Err(format!("it is empty; for all keys, give {all}"));
+        }
+        if is_literal || !prefix.contains(&b'*') {
+            return Ok(());
+        }
+        Err(format!(
+            "{:?} is not a pattern, so its * matches only a *; give a prefix such as app/, or {all} for all keys, \
+             or {literal} if you mean that character",
+            String::from_utf8_lossy(prefix)
+        ))
+    }
+}
+
+impl Grants {
     pub fn allow(&self, need: &Need<'_>) -> bool {
         let reads = || self.read.iter().chain(&self.write).map(String::as_bytes);
         self.admin
@@ -174,6 +239,7 @@ impl Grants {
                     self.write.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
                 }
                 Need::WriteRange(bounds) => self.write.iter().any(|prefix| covers(prefix.as_bytes(), bounds)),
+                Need::Monitor => self.monitor || self.operator,
                 Need::Operator | Need::Compact | Need::ListLeases => self.operator,
                 Need::NewLease => !self.write.is_empty(),
                 Need::Admin | Need::LeaseOf(_) => false,
@@ -299,14 +365,19 @@ impl Principal {
             Principal::Certificate(_, grants) => match need {
                 Need::ReadKey(_) | Need::ReadRange(_) | Need::WriteKey(_) | Need::WriteRange(_) => true,
                 Need::Identity | Need::NewLease | Need::LeaseOf(_) | Need::ListLeases | Need::Compact => true,
-                Need::Operator => *grants >= ClientCertGrants::Operator,
+                Need::Monitor | Need::Operator => *grants >= ClientCertGrants::Operator,
                 Need::Admin | Need::Join | Need::ClusterSecret => *grants == ClientCertGrants::Admin,
             },
             Principal::Admin | Principal::Anyone => true,
             Principal::Node(_) => {
                 matches!(
                     need,
-                    Need::Identity | Need::Operator | Need::Compact | Need::ListLeases | Need::Join
+                    Need::Identity
+                        | Need::Monitor
+                        | Need::Operator
+                        | Need::Compact
+                        | Need::ListLeases
+                        | Need::Join
                 )
             }
             Principal::NewNode => matches!(need, Need::Identity | Need::Join),
@@ -324,6 +395,7 @@ fn roles_allow(account: &Account, need: &Need<'_>) -> bool {
         // etcd's clients open sessions even if they only read.
         Need::NewLease => account.has_permissions(),
         Need::LeaseOf(owner) => *owner == Some(&account.user.lease_owner()),
+        Need::Monitor => account.may_monitor(),
         Need::Operator
         | Need::Compact
         | Need::ListLeases

@@ -102,6 +102,20 @@ pub fn without_tokens(message: &str) -> String {
     shown + rest
 }
 
+/// Like [`without_tokens`], and also removes the password of each URL.
+pub fn without_credentials(message: &str) -> String {
+    let hide_password = |part: &str| {
+        let authority = part.split(|c: char| c.is_whitespace() || matches!(c, '/' | '"')).next()?;
+        let at = authority.rfind('@')?;
+        let (user, _) = authority[..at].split_once(':')?;
+        Some(format!("{user}:…{}", &part[at..]))
+    };
+    let message = without_tokens(message);
+    let mut parts = message.split("://");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |shown, part| shown + "://" + hide_password(part).as_deref().unwrap_or(part))
+}
+
 /// The blocks of a PEM file as a strict parser wants them: no indentation, no mark before a block that was appended, LF.
 /// Text between the blocks may have any encoding that extends ASCII.
 ///
@@ -184,6 +198,15 @@ mod tests {
         let message = format!("vdb_data/{token}: \"{join}\", {admin}");
         assert_eq!(without_tokens(&message), "vdb_data/vdb_…: \"vdbj_…\", vdbn_…");
         assert_eq!(without_tokens(&format!("vdbu_YQ.stamp~1000.{}/a", "m".repeat(43))), "vdbu_…/a");
+    }
+
+    #[test]
+    fn messages_lose_the_passwords_of_urls() {
+        let message = "\"http://ada:p@ss@a:1/x\", s3://id:key@b";
+        assert_eq!(without_credentials(message), "\"http://ada:…@a:1/x\", s3://id:…@b");
+        for harmless in ["http://a:1/b@c", "http://a:1 of ada@example.org", "a:b@c", "://"] {
+            assert_eq!(without_credentials(harmless), harmless);
+        }
     }
 
     #[test]

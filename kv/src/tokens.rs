@@ -12,6 +12,7 @@ use crate::access::{Token, TokenHash};
 use crate::decode;
 use crate::limits::TOKENS_MAX;
 use crate::users::{UserChange, UserOutcome, Users};
+use crate::version;
 
 /// The answer to a command that creates or revokes a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +81,17 @@ impl Tokens {
     /// Of the tokens, the users and the roles.
     pub fn counts(&self) -> [usize; 3] {
         [self.by_hash.len(), self.users.users().len(), self.users.roles().len()]
+    }
+
+    /// Returns a cluster version from which on all nodes can store these tokens, users and roles.
+    pub fn version_needed(&self) -> u32 {
+        let has_monitor = self.by_hash.values().any(|token| token.grants.monitor)
+            || !self.users.monitoring_roles().is_empty();
+        if has_monitor {
+            version::MONITORS
+        } else {
+            version::USERS
+        }
     }
 
     /// Whether the owner of a lease stands for a user.

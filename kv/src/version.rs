@@ -75,6 +75,8 @@ pub const SPACE_REPORTS: u32 = 7;
 pub const DISCARDED_KEYS: u32 = 8;
 /// The first version in which a cluster records whether it has begun its archive.
 pub const ARCHIVE_STATE: u32 = 8;
+/// The first version in which tokens and roles can have the grant `monitor`.
+pub const MONITORS: u32 = 8;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

@@ -285,7 +285,7 @@ class SecureVaultDb(BootstrappedVaultDb):
     @functools.cached_property
     def token(self):
         """As an application has it. Nodes check it against their replicated state, unlike the admin's."""
-        return self.as_admin("token", "create", "load", "--write", "")
+        return self.as_admin("token", "create", "load", "--write-all")
 
     def as_admin(self, *arguments):
         """The output of a client command."""

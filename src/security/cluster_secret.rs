@@ -71,7 +71,7 @@ fn missing_file(file: &Path) -> Failure {
         true => "the cluster secret file does not exist, and its name looks like a secret: give a file that contains it".into(),
         false => format!(
             "the cluster secret file {name} does not exist: copy it from another node, or create one for a new cluster \
-             with `openssl rand -base64 32`"
+             with `(umask 077; openssl rand -base64 32 > FILE)`"
         ),
     })
 }

@@ -5,18 +5,14 @@ use std::path::Path;
 use vaultdb_config::{public_address, Config};
 use vaultdb_consensus::wal_dir;
 use vaultdb_kv::{ClusterSecret, ClusterSecrets, JoinToken};
-use vaultdb_storage::{LogOptions, StoreOptions};
 
 use crate::failure::Failure;
 use crate::security::cluster_secret::{fetch, is_used_by_a_member, load, store, Loaded};
-use crate::security::directory_age::{predates_security, record_age};
 use crate::security::stored_secret;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mode {
     Plain,
-    /// The node is plain on any address, because its data is from before release 0.3.0.
-    Legacy,
     /// The node is secure, with a secret that it has or was given.
     Known(Loaded),
     /// The node is secure, with the secret of the cluster that this token is for.
@@ -26,27 +22,22 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Decides the mode of a node. This stores nothing, but may open the data with these options.
+    /// Decides the mode of a node. This stores nothing.
     ///
     /// # Errors
     /// [`Failure::Usage`] if the node must not start like this.
-    pub fn of(config: &Config, store: StoreOptions, log: LogOptions) -> Result<Self, Failure> {
+    pub fn of(config: &Config) -> Result<Self, Failure> {
         let is_member = is_member(config);
-        let secrets = load(config, is_member)?;
-        let is_legacy = is_member
-            && secrets.is_none()
-            && config.join_token.is_none()
-            && predates_security(config, (store, log));
-        let mode = if is_legacy { Mode::Legacy } else { decide(config, secrets, is_member)? };
+        let mode = decide(config, load(config, is_member)?, is_member)?;
         for (flag, is_set) in [
             ("--tls-client-ca", config.tls_client_ca.is_some()),
             ("--jwt-keys", config.jwt_keys.is_some()),
             ("--jwt-other-issuer", !config.jwt_other_issuers.is_empty()),
         ] {
-            if is_set && matches!(mode, Mode::Plain | Mode::Legacy) {
+            if is_set && mode == Mode::Plain {
                 return Err(Failure::usage(format!(
                     "{flag} needs a secure cluster, and this node would let anyone in without TLS: also give it \
-                     --cluster-secret-file, with a secret from `openssl rand -base64 32`"
+                     --cluster-secret-file, with a secret from `(umask 077; openssl rand -base64 32 > FILE)`"
                 )));
             }
         }
@@ -60,7 +51,7 @@ impl Mode {
     /// If the secret cannot be created or fetched.
     pub async fn find_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
         Ok(Some(match self {
-            Mode::Plain | Mode::Legacy => return Ok(None),
+            Mode::Plain => return Ok(None),
             Mode::Known(Loaded { secrets, verbatim }) => match verbatim {
                 Some(verbatim) if is_used_by_a_member(config, &verbatim).await? => verbatim,
                 _ => secrets?,
@@ -90,28 +81,12 @@ pub fn was_started(data_dir: &Path) -> bool {
 /// # Errors
 /// If the secrets cannot be stored.
 pub fn keep_secrets(config: &Config, secrets: Option<&ClusterSecrets>) -> Result<(), Failure> {
-    let Some(secrets) = secrets else {
-        keep_plain(config, false);
-        return Ok(());
-    };
-    record_age(config, false).map_err(Failure::other)?;
-    store(config, secrets)
-}
-
-pub(super) fn keep_plain(config: &Config, is_legacy: bool) {
-    if !config.inmem {
-        stored_secret::forget(&config.data_dir);
+    match secrets {
+        Some(secrets) => return store(config, secrets),
+        None if config.inmem => {}
+        None => stored_secret::forget(&config.data_dir),
     }
-    // A node must also start with a full disk.
-    if let Err(error) = record_age(config, is_legacy) {
-        log::warn!("{error}: a later start on a public address may need --insecure");
-    }
-    if let Some(address) = public_address(config).filter(|_| is_legacy && !config.insecure) {
-        log::warn!(
-            "security is off, because the data directory is from before release 0.3.0: anyone who can connect to this node \
-             ({address}) can read and change all data. See docs/operate/security.md, \"Secure an existing cluster\""
-        );
-    }
+    Ok(())
 }
 
 /// `is_member` says whether the node was started before.

@@ -13,10 +13,11 @@ use vaultdb_web::WebSecurity;
 
 use crate::disk_wait::until_space;
 use crate::failure::Failure;
-use crate::security::directory_age::AUTHORITY_FILE;
-use crate::security::mode::{is_member, keep_plain, keep_secrets, Mode};
+use crate::security::mode::{is_member, keep_secrets, Mode};
 use crate::security::own_certificate::own_certificate;
 
+/// Clients verify nodes by this file in the data directory. Each secure start writes it.
+const AUTHORITY_FILE: &str = "ca.pem";
 /// Commands on the same machine reach the node by these names.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -35,7 +36,7 @@ pub struct Security {
 impl Security {
     /// Returns `None` for a plain node. A node that joins waits until a member responds.
     ///
-    /// This writes nothing. A node prints its first tokens only with a new secret, so a start that fails here must not store one.
+    /// This writes nothing. A node prints its first steps only with a new secret, so a start that fails here must not store one.
     pub async fn load(mode: Mode, config: &Config) -> Result<Option<Self>, Failure> {
         let jwt = jwt_verifier(config)?;
         let has_new_secret = mode == Mode::Create;
@@ -56,9 +57,9 @@ impl Security {
     }
 
     /// Writes the secrets and the authority to the data directory, or records there that the node is plain.
-    pub async fn save(security: Option<&Self>, is_legacy: bool, config: &Config) -> Result<(), Failure> {
+    pub async fn save(security: Option<&Self>, config: &Config) -> Result<(), Failure> {
         let Some(security) = security else {
-            keep_plain(config, is_legacy);
+            keep_secrets(config, None)?;
             if let Some(data_dir) = config.disk_dir() {
                 // Commands on this machine would use TLS. Usually there is no such file.
                 let _ = fs::remove_file(data_dir.join(AUTHORITY_FILE));

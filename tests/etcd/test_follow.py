@@ -308,8 +308,8 @@ def test_a_secure_vaultdb_is_followed_with_a_token(vaultdb):
             flags = ["--from", f"https://{source.etcd_endpoint(0)}", "--etcd-ca", source.authority(), "--etcd-user", name]
             return follow(vaultdb, "start", *flags, code=code, ETCDCTL_PASSWORD=source.as_admin("token", "create", name, *grants))
 
-        assert "operator" in start("reader", "--read", "", code=1)
-        start("standby", "--read", "", "--operator", code=0)
+        assert "operator" in start("reader", "--read-all", code=1)
+        start("standby", "--read-all", "--operator", code=0)
         source.as_admin("put", "a", "1", "--ttl", "600s")
         assert [found.key for found in read(vaultdb).kvs] == [b"a"]
         assert "compared 1 key, renewed 1 lease" in follow(vaultdb, *PROMOTE)

@@ -50,13 +50,15 @@ def starter(source, standby):
 
 def test_clients_of_a_vaultdb_work_unchanged_and_revocations_arrive(tmp_path):
     with servers.vaultdb(SharingSecret) as source, servers.vaultdb(SharingSecret) as standby:
-        tokens = {name: source.as_admin("token", "create", name, "--write", "") for name in ("app", "early", "late", "ops")}
-        source.as_admin("token", "create", "reports", "--read", "", "--certificate", tmp_path / "reports")
+        tokens = {name: source.as_admin("token", "create", name, "--write-all") for name in ("app", "early", "late", "ops")}
+        source.as_admin("token", "create", "reports", "--read-all", "--certificate", tmp_path / "reports")
         for command in ("role add app", "role grant-permission app readwrite a", "user add ada:pw", "user grant-role ada app"):
             succeeds(as_root(source, *command.split()))
+        source.as_admin("role", "grant", "app", "--monitor")
+        source.as_admin("token", "create", "prometheus", "--monitor")
         own = standby.as_admin("token", "create", "ops", "--admin")
         operator = standby.as_admin("token", "create", "operator", "--operator")
-        link, reader = (source.as_admin("token", "create", *flags) for flags in (["link", "--admin"], ["r", "--read", "", "--operator"]))
+        link, reader = (source.as_admin("token", "create", *flags) for flags in (["link", "--admin"], ["r", "--read-all", "--operator"]))
         start = starter(source, standby)
         fails(start(operator, "link", link), "admin")
         fails(start(own, "r", reader), "admin token")
@@ -73,6 +75,8 @@ def test_clients_of_a_vaultdb_work_unchanged_and_revocations_arrive(tmp_path):
         source.as_admin("token", "revoke", "late")
         standby.as_admin("follow", "promote")
 
+        assert "prometheus: monitor;" in standby.as_admin("token", "list")
+        assert standby.as_admin("role", "show", "app").endswith(", monitor")
         succeeds(etcdctl(standby, "ada:pw", "put", "a", "1"))
         fails(etcdctl(standby, "ada:pw", "put", "b", "1"), "permission denied")
         files = ["--client-cert", tmp_path / "reports/cert.pem", "--client-key", tmp_path / "reports/key.pem"]

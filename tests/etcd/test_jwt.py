@@ -190,6 +190,16 @@ def test_a_member_in_etcd_mode_starts_without_its_key_and_names_the_file(site: L
     assert [site.request(0, path)[0] for path in ("/health", "/readyz")] == [200, 200]
 
 
+def test_a_name_of_an_algorithm_that_etcd_does_not_know_is_refused_in_etcd_mode(site: Launcher) -> None:
+    key = new_key("EdDSA")
+    (site.home / "key").write_bytes(public_pem(key))
+    site.start_all([0], "--auth-token=jwt,sign-method=EdDSA,pub-key=key")
+    for line in ("user add root --no-password", "user grant-role root root", "auth enable"):
+        site.ctl(0, line)
+    tokens = [sign_text(b'{"alg":"%s"}' % name, b'{"username":"root","revision":3}', key.sign) for name in (b"EdDSA", b"Ed25519")]
+    assert [site.request(0, "/v3/kv/range", OWN, Authorization=token)[0] for token in tokens] == [200, 401]
+
+
 def test_auth_enable_outdates_no_token(site):
     (site.home / "key").write_text("s" * 32)
     site.start_all([0], "--auth-token=jwt,sign-method=HS256,priv-key=key")
@@ -275,22 +285,42 @@ def test_an_issuer_has_its_own_keys_and_users(two_issuers: tuple[Native, Any]) -
     assert [native.status(native.token(iss=name)) for name in (ISSUER, "CN=old,O=shop", "CN=old")] == [200, 200, 401]
     # The user of east signs in, but lacks the role of the main issuer's user with the same subject.
     assert [native.status(native.token(east, iss=name, **of_east)) for name in (ISSUER, "east")] == [403, 403]
+    native.cluster.as_admin("user", "add", "removed#ada", "--no-password")
     crossed = [
         native.token(east), native.token(east, iss="CN=old,O=shop", **of_east), native.token(iss="east", **of_east),
-        native.token(**of_east), native.token(sub=f"east#{USER}"),
+        native.token(**of_east), native.token(sub=f"east#{USER}"), native.token(sub="removed#ada"),
     ]
     assert [native.status(token) for token in crossed] == [401] * len(crossed)
-    native.wait_for_line("belongs to another issuer")
-    native.cluster.as_admin("user", "add", "ada#example", "--no-password")
-    assert native.status(native.token(sub="ada#example")) == 403
+    native.wait_for_line("a name with # belongs to an issuer of jwt_other_issuers")
 
 
-def test_a_token_must_fit_exactly_one_issuer(two_issuers: tuple[Native, Any]) -> None:
+def test_no_key_file_decides_which_issuer_a_token_has(two_issuers: tuple[Native, Any]) -> None:
     native, east = two_issuers
+    of_east = native.token(east, aud="store", email=USER)
+    of_both = native.token(east, aud=["store", "vaultdb"], email=USER)
     native.trust(public_pem(native.key) + public_pem(east), native.token(east))
-    assert native.status(native.token(east, aud="store", email=USER)) == 403
-    assert native.status(native.token(east, aud=["store", "vaultdb"], email=USER)) == 401
-    native.wait_for_line(f"it fits two issuers, whose keys are in {native.file} and {native.file.with_name('east')}")
+    assert [native.status(of_east), native.status(of_both)] == [403, 401]
+    native.wait_for_line(f"two issuers, whose keys are in {native.file} and {native.file.with_name('east')}")
+    native.file.with_name("east").write_text('{"keys": []}')
+    native.wait_for_line("east: the new keys for JWTs are in use")
+    headers = {"Authorization": f"Bearer {of_east}"}
+    checks.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: native.http.request("GET", "/status", None, headers)[0] == 401)
+    assert native.status(of_both) == 401
+
+
+def test_an_unverified_email_names_nobody(two_issuers: tuple[Native, Any]) -> None:
+    native, east = two_issuers
+    tokens = [native.token(east, aud="store", email=USER, email_verified=mark) for mark in (None, True, "true", False, "false", 0)]
+    assert [native.status(token) for token in tokens] == [403, 403, 403, 401, 401, 401]
+    # The main issuer names its users by another claim.
+    assert native.status(native.token(email_verified=False)) == 200
+
+
+def test_keys_and_tokens_may_call_their_algorithm_ed25519(native: Native) -> None:
+    key = new_key("EdDSA")
+    claims = json.dumps({"iss": ISSUER, "aud": "vaultdb", "sub": USER, "exp": time.time() + 3_600}).encode()
+    native.trust([jwk(key, "EdDSA", alg="Ed25519")], native.token(key, "EdDSA"))
+    assert native.status(sign_text(b'{"alg":"Ed25519"}', claims, key.sign)) == 200
 
 
 def test_a_bad_file_locks_out_only_the_tokens_of_its_issuer(two_issuers: tuple[Native, Any]) -> None:
@@ -366,7 +396,7 @@ def test_a_token_has_the_rights_of_its_user_for_as_long_as_that_exists(native):
 
 def test_a_flawed_token_gets_401_and_its_reason_is_logged(native):
     stranger = new_key("RS256")
-    native.cluster.as_admin("token", "create", "reports", "--read", "")
+    native.cluster.as_admin("token", "create", "reports", "--read-all")
     for reason, tokens in {
         "its issuer is not": [native.token(iss=name) for name in (None, ISSUER + "/", [ISSUER])],
         "its audience": [native.token(aud=name) for name in (None, [], "vaultdb2", ["other"])],
@@ -431,6 +461,7 @@ def test_unusable_settings_stop_the_start(tmp_path):
         "--jwt-other-issuer=label=l,keys=small,issuer=i,audience=a": "needs a secure cluster",
         "--jwt-other-issuer=label=l,keys=missing,issuer=i,audience=a --cluster-secret-file=secret": "missing: No such file",
         f"--jwt-keys=small {claims} --jwt-issuer=new --cluster-secret-file=secret": "2048 to 8192 bits",
+        f"--jwt-keys=small {claims} --jwt-other-issuer=label=l,keys=small,issuer=i,audience=a": "give each its own audience",
         f"--jwt-keys=private {claims} --cluster-secret-file=secret": "neither a public key",
     }.items():
         ports = ["-haddr", f"{host(0)}:{HTTP}", "-raddr", f"{host(0)}:{PEER}"]

@@ -59,6 +59,25 @@ def test_the_flags_of_discovery_are_known_and_a_file_may_have_only_comments(site
     assert "default.etcd" in site.refusal(1, "--config-file=comments.yml")
 
 
+def test_a_setting_that_only_seems_to_keep_somebody_out_stops_the_start(site: Launcher) -> None:
+    for flag, needed in {
+        "--peer-client-cert-auth": "https in the peer URLs", "--client-cert-auth": "a client URL with https",
+        "--client-crl-file=revoked": "--trusted-ca-file",
+    }.items():
+        assert f"keeps nobody out without {needed}" in site.refusal(0, flag)
+    (site.home / "etcd.yml").write_text("ClientTLSInfo: {CRLFile: revoked.crl}\n")
+    assert "etcd may obey this key" in site.refusal(0, "--config-file=etcd.yml")
+    site.variables["VAULTDB_CLUSTER_SECRET_FILE"] = "secret"
+    assert "VAULTDB_CLUSTER_SECRET_FILE protects nothing in etcd mode" in site.refusal(0)
+
+
+def test_a_member_on_loopback_serves_only_its_own_names_unless_told_otherwise(site: Launcher) -> None:
+    site.start_all([0])
+    site.start_all([1], "--host-whitelist=*")
+    requests = [(0, "localhost"), (0, "printer.local"), (1, "printer.local")]
+    assert [site.request(number, "/v3/kv/range", {"key": "YQ=="}, Host=name)[0] for number, name in requests] == [200, 403, 200]
+
+
 def test_a_file_replaces_all_flags_and_only_its_ports_are_open(site: Launcher) -> None:
     site.use_tls()
     (site.home / "etcd.yml").write_text(f"""

@@ -50,7 +50,7 @@ class Release:
         self.machine.output("helm", "install", "vaultdb", CHART, *flags)
         self.wait_for_voters(3)
         tls = ssl.create_default_context(cafile=self.machine.directory / "ca.pem")
-        self.witness = Witness("", SERVICE, tls, self.vaultdb("token", "create", "witness", "--write=").strip())
+        self.witness = Witness("", SERVICE, tls, self.vaultdb("token", "create", "witness", "--write-all").strip())
         self.find_service()
         programs.wait_until("a first write", self.witness.write)
 

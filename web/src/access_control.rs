@@ -158,7 +158,8 @@ pub(crate) fn authorize(
         }
         Access::ReadKey => caller.check(&Need::ReadKey(&key_from_path(raw_key)?)),
         Access::WriteKey => caller.check(&Need::WriteKey(&key_from_path(raw_key)?)),
-        Access::Metrics | Access::Operator => caller.check(&Need::Operator),
+        Access::Metrics | Access::Monitor => caller.check(&Need::Monitor),
+        Access::Operator => caller.check(&Need::Operator),
         Access::Compact => caller.check(&Need::Compact),
         Access::ListLeases => caller.check(&Need::ListLeases),
         Access::AnyWrite => caller.check(&Need::NewLease),

@@ -66,7 +66,7 @@ routes! {
     Metrics "/metrics" [Probe Diagnostic AnyParameters] Get: Metrics ();
     Observation "/v1/observation" [Probe Diagnostic] Get: Operator (since figures_since_ms);
     Events "/v1/events" [Diagnostic] Get: Operator (since);
-    Cluster "/v1/cluster" [Diagnostic] Get: Operator ();
+    Cluster "/v1/cluster" [Diagnostic] Get: Monitor ();
     OpenApi "/openapi.json" [] Get: Public ();
     Home "/" [AnyParameters] Get: Public ();
 
@@ -82,7 +82,7 @@ routes! {
     Promote "/v1/members/{name}/promote" [AuditChanges] Post: Operator ();
     MemberFaults "/v1/members/{name}/faults" [Faults AuditChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
     Member "/v1/members/{name}" [AuditChanges] Delete: Operator ();
-    Members "/v1/members" [Diagnostic] Get: Operator ();
+    Members "/v1/members" [Diagnostic] Get: Monitor ();
     Fault "/v1/faults/{id}" [Faults AuditChanges] Delete: Operator ();
     Faults "/v1/faults" [Faults AuditChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
 
@@ -154,7 +154,7 @@ impl Flag {
 pub(crate) enum Access {
     /// No token.
     Public,
-    /// A token, unless metrics are public.
+    /// Like `Monitor`, unless metrics are public.
     Metrics,
     /// Any valid token.
     Identity,
@@ -168,6 +168,8 @@ pub(crate) enum Access {
     ListLeases,
     /// A grant to write any prefix.
     AnyWrite,
+    /// Monitors and operators.
+    Monitor,
     Operator,
     Admin,
     /// Admins, and users for themselves and their roles. The handler checks the name.

@@ -220,6 +220,10 @@ pub async fn create(
     token: Token,
     deadline: Instant,
 ) -> Result<(TokenOutcome, Revision), WriteError> {
+    if token.grants.monitor {
+        wait_for_version(worker.state(), ("tokens with the grant monitor", version::MONITORS), deadline)
+            .await?;
+    }
     let checked = token.check();
     let command = Command::CreateToken { token: Box::new(token), now_ms: unix_ms() };
     change(worker, checked, command, deadline).await

@@ -44,6 +44,9 @@ pub async fn change(
     let state = worker.state();
     let needed = if state.options.mode.is_etcd() { version::ETCD_MODE } else { version::USERS };
     tokens::wait_for_version(state, ("users", needed), deadline).await?;
+    if matches!(change, UserChange::SetMonitor { .. }) {
+        tokens::require_version(state, ("roles with the grant monitor", version::MONITORS), deadline).await?;
+    }
     tokens::check_own(state, |taken| {
         taken.has_passwords || !matches!(change, UserChange::SetPassword { .. })
     })?;

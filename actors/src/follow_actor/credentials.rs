@@ -114,6 +114,12 @@ async fn attempt(
     let unchanged = settled.as_ref().filter(|settled| Arc::ptr_eq(&settled.local, &local));
     let asked = connection.client.credentials(unchanged.and_then(|settled| settled.source_version));
     let Some(source) = connection.call(READ_TIMEOUT, asked).await? else { return Ok(()) };
+    let needed = source.all.version_needed();
+    if replica.status().version < needed {
+        return Err(Failure::Refused(format!(
+            "the credentials of the source need cluster version {needed}: upgrade all members of this cluster"
+        )));
+    }
     let source_version = source.version;
     let own_mark = state.options.cluster_secrets.as_ref().map(|secrets| secrets.current().mark());
     let inputs = (local.clone(), taken.clone());

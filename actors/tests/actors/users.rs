@@ -5,7 +5,7 @@ use vaultdb_actors::tokens::TokenCheck::BestEffort;
 use vaultdb_actors::{tokens, users, ClusterStatus, WorkerHandle};
 use vaultdb_kit::clusters::{Cluster, Plan};
 use vaultdb_kv::users::{UserChange, UserOutcome, ROOT};
-use vaultdb_kv::{Need, WriteError};
+use vaultdb_kv::{Grants, Need, Token, WriteError};
 
 use crate::access::{secure, start, SECRET};
 use crate::common::{within, TestNode};
@@ -56,4 +56,21 @@ async fn users_wait_for_the_upgrade_of_all_members() {
     let refused = users::change(&node.worker, UserChange::AddRole { name: "r".into() }, within(10_000)).await;
     let reason = "users need cluster version 3, this cluster has version 2: upgrade all members".into();
     assert_eq!((refused, node.fake.commands_sent()), (Err(WriteError::Refused { reason }), 0));
+}
+
+#[actix::test]
+async fn the_grant_monitor_waits_for_the_upgrade_of_all_members() {
+    let node = TestNode::start(secure()).await;
+    let old = ClusterStatus { version: 7, ..node.fake.status() };
+    node.fake.set(|behavior| behavior.cluster = Some(old));
+    let grants = Grants { monitor: true, ..Grants::default() };
+    let token = Token { name: "t".into(), hash: [1; 32], grants, expires_ms: None };
+    let change = UserChange::SetMonitor { role: "r".into(), is_granted: true };
+    for refused in [
+        tokens::create(&node.worker, token, within(10_000)).await.unwrap_err(),
+        users::change(&node.worker, change, within(10_000)).await.unwrap_err(),
+    ] {
+        assert!(refused.to_string().contains("need cluster version 8"), "{refused}");
+    }
+    assert_eq!(node.fake.commands_sent(), 0);
 }

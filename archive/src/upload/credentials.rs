@@ -142,7 +142,7 @@ async fn upload(
         revision,
         term: 0,
         log_index,
-        cluster_version: version::SAVED_CREDENTIALS,
+        cluster_version: version::SAVED_CREDENTIALS.max(state.tokens.version_needed()),
         created_ms: time_ms,
         mark: None,
         omitted: Some(BackupHeader::ONLY_CREDENTIALS.into()),

@@ -80,11 +80,12 @@ fn create(
     steps: impl Iterator<Item = RestoreStep>,
 ) -> Result<Restored, OfflineError> {
     let mut steps = steps.peekable();
+    // An archive may have credentials from after an upgrade, and a full backup from before it.
     let needed = match steps.peek() {
-        _ if latest.is_some() => version::ARCHIVE_STATE,
-        Some(RestoreStep::Credentials(_)) => version::USERS,
+        Some(RestoreStep::Credentials(tokens)) => tokens.version_needed(),
         _ => version::UNSET,
     };
+    let needed = if latest.is_some() { needed.max(version::ARCHIVE_STATE) } else { needed };
     let version = restored_version(header.cluster_version.max(needed), plan.store.versions)?;
     let now_ms = unix_ms();
     let old = latest.unwrap_or(OldState { revision: header.revision, time_ms: header.created_ms });

@@ -43,8 +43,9 @@ jwt:
   audience: vaultdb
   # The claim that names the user.
   userClaim: sub
-  # Further issuers, each with a label and the four values above. Their users are named LABEL#SUBJECT. For example:
-  # [{label: east, keysConfigMap: vaultdb-jwt-east, issuer: "https://east.example.org"}]
+  # Further issuers, each with a label and the four values above. Their users are named LABEL#SUBJECT. Issuers with the same
+  # name need different audiences. For example:
+  # [{label: east, keysConfigMap: vaultdb-jwt-east, issuer: "https://east.example.org", audience: vaultdb-east}]
   otherIssuers: []
 
 # The continuous backup (docs/operate/backup.md). `settings` takes backup_interval and backup_retention.
@@ -129,7 +130,7 @@ settings: {}
 # For the Prometheus Operator.
 serviceMonitor:
   enabled: false
-  # The name of a Secret with the keys `ca.pem` and `token`. The token needs the grant `operator`.
+  # The name of a Secret with the keys `ca.pem` and `token`. `vaultdb token create prometheus --monitor` prints the token.
   secret: ""
   interval: 15s
   # Those by which your Prometheus selects ServiceMonitors.

@@ -3,7 +3,7 @@
 use serde::de::value::{Error, StrDeserializer};
 use serde::Deserialize;
 
-/// The variants have the names of RFC 7518 and RFC 8037. These are all algorithms that etcd knows.
+/// The variants have the names of RFC 7518 and RFC 8037, and the alias is that of RFC 9864. These are all algorithms that etcd knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub(super) enum Algorithm {
     HS256,
@@ -18,6 +18,7 @@ pub(super) enum Algorithm {
     ES256,
     ES384,
     ES512,
+    #[serde(alias = "Ed25519")]
     EdDSA,
 }
 

@@ -15,17 +15,14 @@ use super::token::Token;
 /// A token may be used this long before its start, because it is used at once and the issuer's clock may be ahead. The expiry has no such
 /// margin.
 const CLOCK_SKEW_MS: u64 = 60_000;
-/// This character stands between an issuer's label and its subject. No label contains it.
+/// This character stands between an issuer's label and its subject. No label contains it, and no user of the main issuer.
 const LABEL_END: char = '#';
+const EMAIL_CLAIM: &str = "email";
 
 /// What the tokens of one issuer need besides its signature.
 #[derive(Debug)]
 pub(super) enum Rules {
-    Native {
-        issuer: JwtIssuer,
-        /// The labels of all issuers, including this one.
-        labels: Vec<String>,
-    },
+    Native(JwtIssuer),
     Etcd,
 }
 
@@ -42,12 +39,12 @@ pub(super) struct Claims {
 impl Rules {
     /// Returns whether the token claims to be of this issuer.
     pub(super) fn apply_to(&self, token: &Token<'_>) -> bool {
-        let Self::Native { issuer, .. } = self else { return true };
+        let Self::Native(issuer) = self else { return true };
         token.claims.get("iss").is_some_and(|claimed| issuer.names.iter().any(|name| claimed == name))
     }
 
     pub(super) fn match_audience(&self, token: &Token<'_>) -> bool {
-        let Self::Native { issuer, .. } = self else { return true };
+        let Self::Native(issuer) = self else { return true };
         match token.claims.get("aud") {
             Some(Value::Array(several)) => several.iter().any(|one| *one == issuer.audience),
             one => one.is_some_and(|one| *one == issuer.audience),
@@ -58,9 +55,10 @@ impl Rules {
     /// can be cached.
     pub(super) fn read(&self, token: &Token<'_>) -> Result<Claims, Refusal> {
         match self {
+            Self::Etcd if token.names_algorithm_by_alias() => Err(Refusal::Malformed),
             Self::Etcd => Claims::of_etcd(&token.claims),
-            Self::Native { .. } if token.needs_extension() => Err(Refusal::Malformed),
-            Self::Native { issuer, labels } => Claims::of_native(&token.claims, issuer, labels),
+            Self::Native(_) if token.needs_extension() => Err(Refusal::Malformed),
+            Self::Native(issuer) => Claims::of_native(&token.claims, issuer),
         }
     }
 }
@@ -69,21 +67,22 @@ impl Rules {
 impl fmt::Display for Rules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Native { issuer, .. } => issuer.keys.display().fmt(f),
+            Self::Native(issuer) => issuer.keys.display().fmt(f),
             Self::Etcd => f.write_str("--auth-token"),
         }
     }
 }
 
 impl Claims {
-    fn of_native(all: &Map<String, Value>, issuer: &JwtIssuer, labels: &[String]) -> Result<Self, Refusal> {
+    fn of_native(all: &Map<String, Value>, issuer: &JwtIssuer) -> Result<Self, Refusal> {
         let subject = name(all, &issuer.user_claim)?;
-        let has_label = |(start, _): (&str, &str)| labels.iter().any(|label| label == start);
+        if issuer.user_claim == EMAIL_CLAIM && is_email_unverified(all) {
+            return Err(Refusal::UnverifiedEmail);
+        }
         let user = match &issuer.label {
             Some(label) => format!("{label}{LABEL_END}{subject}").into(),
-            None if subject.split_once(LABEL_END).is_some_and(has_label) => {
-                return Err(Refusal::ForeignUser(subject.into()))
-            }
+            // The users of an issuer outlast its removal from the settings, so every label is reserved.
+            None if subject.contains(LABEL_END) => return Err(Refusal::ForeignUser(subject.into())),
             None => subject.into(),
         };
         Ok(Self {
@@ -115,6 +114,11 @@ impl Claims {
             Ok(())
         }
     }
+}
+
+/// Returns whether the holder may only have typed the address in (OpenID Connect Core, section 5.1). Some issuers write the mark as a string.
+fn is_email_unverified(all: &Map<String, Value>) -> bool {
+    all.get("email_verified").is_some_and(|mark| *mark != true && mark != "true")
 }
 
 fn name<'a>(all: &'a Map<String, Value>, claim: &str) -> Result<&'a str, Refusal> {

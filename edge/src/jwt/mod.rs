@@ -2,7 +2,7 @@
 //!
 //! 1. `key_file` reads the keys, `jwk` decodes those in JSON, and `key` gives each its one `algorithm`.
 //! 2. `watched_file` keeps the keys of one issuer current.
-//! 3. `token` splits a token, and `verifier` finds the issuer and the key that have signed it.
+//! 3. `token` splits a token, and `verifier` chooses its issuer and finds the key that has signed it.
 //! 4. `claims` decides whom a token with a valid signature names, and for how long.
 //!
 //! Invariant: nothing in a token chooses the algorithm or adds a key, and no token appears in a log.

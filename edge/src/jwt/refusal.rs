@@ -17,7 +17,9 @@ pub(super) enum Refusal {
     Algorithm(Algorithm),
     #[error("its audience is not the one that is set for its issuer")]
     Audience,
-    #[error("it fits two issuers, whose keys are in {0}: remove its key from one file, or give them different audiences")]
+    #[error(
+        "it has the audiences of two issuers, whose keys are in {0}: ask for a token with only one of them"
+    )]
     Ambiguous(Arc<str>),
     #[error("its claim {0} is missing or invalid")]
     Claim(String),
@@ -25,8 +27,10 @@ pub(super) enum Refusal {
     Expired,
     #[error("it is not valid yet")]
     Early,
-    #[error("it is for {0:?}, who belongs to another issuer")]
+    #[error("it is for {0:?}, but a name with # belongs to an issuer of jwt_other_issuers")]
     ForeignUser(Arc<str>),
+    #[error("its claim email_verified is not true")]
+    UnverifiedEmail,
     #[error("it is for {0:?}, who is not a user")]
     UnknownUser(Arc<str>),
 }

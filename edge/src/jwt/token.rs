@@ -41,6 +41,11 @@ impl<'a> Token<'a> {
         })
     }
 
+    /// Returns whether the header calls its algorithm by a name that etcd does not know.
+    pub(super) fn names_algorithm_by_alias(&self) -> bool {
+        self.header.get("alg").is_some_and(|name| name == "Ed25519")
+    }
+
     pub(super) fn key_id(&self) -> Option<&str> {
         self.header.get("kid")?.as_str()
     }

@@ -1,6 +1,6 @@
 //! Verifies JWTs, and remembers the results.
 //!
-//! Invariant: a token counts only if exactly one issuer has its name, its audience and its key. A result is forgotten with the keys
+//! Invariant: the settings alone choose a token's issuer, and only that issuer's keys are tried. A result is forgotten with the keys
 //! that gave it. The time and the user are checked at each use.
 
 use std::num::NonZeroUsize;
@@ -69,10 +69,7 @@ impl JwtVerifier {
             log::warn!("{concern}");
         }
 
-        let labels: Vec<_> = issuers.iter().filter_map(|issuer| issuer.label.clone()).collect();
-        let rules =
-            issuers.iter().map(|issuer| Rules::Native { issuer: issuer.clone(), labels: labels.clone() });
-        let verifier = Self::new(rules.collect(), Vec::new());
+        let verifier = Self::new(issuers.iter().cloned().map(Rules::Native).collect(), Vec::new());
         verifier.trust(&files);
         let owner = Arc::downgrade(&verifier);
         let started =
@@ -181,35 +178,35 @@ impl TrustedKeys {
 
     fn decode(&self, token: &str, rules: &[Rules]) -> Result<Claims, Refusal> {
         let token = Token::parse(token).ok_or(Refusal::Malformed)?;
-        // Several issuers may have the same name, as Kubernetes clusters do by default.
-        let issuers: Vec<_> =
-            rules.iter().zip(&self.keys).filter(|(rules, _)| rules.apply_to(&token)).collect();
-        if issuers.is_empty() {
-            return Err(Refusal::Issuer);
-        }
+        let issuer = choose_issuer(&token, rules)?;
         let has_id =
-            |key: &Key| key.id.as_deref().zip(token.key_id()).is_none_or(|(own, named)| own == named);
-        let named_keys = || issuers.iter().flat_map(|(_, keys)| keys.iter()).filter(|key| has_id(key));
+            |key: &&Key| key.id.as_deref().zip(token.key_id()).is_none_or(|(own, named)| own == named);
+        let named_keys = || self.keys[issuer].iter().filter(has_id);
         if named_keys().next().is_some() && named_keys().all(|key| key.algorithm != token.algorithm) {
             return Err(Refusal::Algorithm(token.algorithm));
         }
         let has_signed = |key: &Key| {
-            has_id(key)
-                && key.algorithm == token.algorithm
-                && key.verifies(token.message.as_bytes(), &token.signature)
+            key.algorithm == token.algorithm && key.verifies(token.message.as_bytes(), &token.signature)
         };
-        let mut signers = issuers.clone();
-        signers.retain(|(_, keys)| keys.iter().any(has_signed));
-        if signers.is_empty() {
+        if !named_keys().any(has_signed) {
             return Err(Refusal::UnknownKey);
         }
-        // Issuers may also share a key: one provider can be set up for two audiences, or a file may have the keys of two clusters.
-        signers.retain(|(rules, _)| rules.match_audience(&token));
-        match signers[..] {
-            [] => Err(Refusal::Audience),
-            [(rules, _)] => rules.read(&token),
-            [(first, _), (second, _), ..] => Err(Refusal::Ambiguous(format!("{first} and {second}").into())),
-        }
+        rules[issuer].read(&token)
+    }
+}
+
+/// Returns the index of the one issuer that has the token's name and audience.
+fn choose_issuer(token: &Token<'_>, rules: &[Rules]) -> Result<usize, Refusal> {
+    // Several issuers may have the same name, as Kubernetes clusters do by default.
+    let mut issuers: Vec<_> = rules.iter().enumerate().filter(|(_, rules)| rules.apply_to(token)).collect();
+    if issuers.is_empty() {
+        return Err(Refusal::Issuer);
+    }
+    issuers.retain(|(_, rules)| rules.match_audience(token));
+    match issuers[..] {
+        [] => Err(Refusal::Audience),
+        [(index, _)] => Ok(index),
+        [(_, first), (_, second), ..] => Err(Refusal::Ambiguous(format!("{first} and {second}").into())),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::server::{run, until, Server};
 pub const DENIED: &str = "etcdserver: permission denied";
 pub const INVALID: &str = "etcdserver: invalid auth token";
 pub const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
-const EVERYBODY: &str = "nothing read write operator";
+const EVERYBODY: &str = "nothing read write operator monitor";
 const NO_USER: &str = "etcdserver: user name not found";
 const NO_ROLE: &str = "etcdserver: role name not found";
 
@@ -115,6 +115,7 @@ pub fn grants(name: &str) -> Grants {
     Grants {
         read: prefixes("read"),
         write: prefixes("write"),
+        monitor: name == "monitor",
         operator: name == "operator",
         admin: name == "admin",
         join: false,

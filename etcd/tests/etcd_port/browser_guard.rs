@@ -13,13 +13,15 @@ async fn can_read(client: &Client) -> bool {
 }
 
 #[test]
-fn private_names_loopback_origins_and_probes_are_accepted() {
+fn other_names_and_origins_are_refused_except_by_probes() {
     run(
         |_| (),
         async |server| {
             let mut client = Client::connect(server).await;
-            assert!(can_read(&client.with("origin", "http://localhost:3000")).await);
-            for (host, expected) in [("kv", true), ("vaultdb.default.svc", true), ("lb.example.com", false)] {
+            assert!(!can_read(&client.with("origin", "http://localhost:3000")).await);
+            for (host, expected) in
+                [("localhost", true), ("kv", false), ("printer.local", false), ("lb.example.com", false)]
+            {
                 client.host = host;
                 assert_eq!(can_read(&client).await, expected, "{host}");
                 // It is past the guard, but probes take only GET.

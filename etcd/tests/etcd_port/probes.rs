@@ -162,7 +162,7 @@ fn the_health_service_needs_no_token_and_announces_a_stop() {
 }
 
 #[test]
-fn metrics_need_an_operator_unless_they_are_public() {
+fn metrics_need_a_monitor_or_an_operator_unless_they_are_public() {
     for is_public in [false, true] {
         run(
             |plan| (plan.secure, plan.options.port.metrics_public) = (true, is_public),
@@ -170,7 +170,10 @@ fn metrics_need_an_operator_unless_they_are_public() {
                 let client = Client::connect(server).await;
                 let reader = server.token("reader", Grants::default());
                 let operator = server.token("operator", Grants { operator: true, ..Grants::default() });
-                for (token, status) in [("", 401), ("unknown", 401), (&reader, 403), (&operator, 200)] {
+                let monitor = server.token("monitor", Grants { monitor: true, ..Grants::default() });
+                for (token, status) in
+                    [("", 401), ("unknown", 401), (&reader, 403), (&monitor, 200), (&operator, 200)]
+                {
                     let client = client.with("authorization", &format!("Bearer {token}"));
                     let (found, text) = get(&client, "/metrics").await;
                     assert_eq!(found, if is_public { 200 } else { status }, "{text}");

@@ -3,7 +3,7 @@
 //! Invariant: a record is added by the commands that clients use, so it passes the same checks and limits.
 
 use std::collections::BTreeSet;
-use std::iter::from_fn;
+use std::iter::{from_fn, once};
 
 use serde::{Deserialize, Serialize};
 
@@ -32,14 +32,19 @@ pub enum Credential {
         #[serde(deserialize_with = "decode::list::<USER_ROLES_MAX, _, _>")]
         roles: BTreeSet<String>,
     },
+    /// The role has the grant `monitor`. This record follows that of the role.
+    Monitor {
+        role: String,
+    },
 }
 
 impl Credential {
     /// Returns the roles, users and tokens, each in the order of their names. A record is copied only when its turn comes.
     pub fn all(tokens: &Tokens) -> impl Iterator<Item = Self> + 'static {
-        let roles = Vec::from_iter(tokens.users().roles().values().cloned()).into_iter().map(|role| {
-            let Role { name, permissions, .. } = Role::clone(&role);
-            Self::Role { name, permissions }
+        let roles = Vec::from_iter(tokens.users().roles().values().cloned()).into_iter().flat_map(|role| {
+            let Role { name, permissions, monitor, .. } = Role::clone(&role);
+            let grant = monitor.then(|| Self::Monitor { role: name.clone() });
+            once(Self::Role { name, permissions }).chain(grant)
         });
         let users = Vec::from_iter(tokens.users().users().values().cloned()).into_iter().map(|user| {
             let User { name, password, roles, .. } = User::clone(&user);
@@ -71,6 +76,7 @@ impl Credential {
                 let grant = |role| UserChange::GrantRole { user: name.clone(), role };
                 roles.into_iter().map(grant).try_for_each(change)
             }
+            Self::Monitor { role } => change(UserChange::SetMonitor { role, is_granted: true }),
             Self::Token(token) => {
                 token.check().map_err(|bad| bad.to_string())?;
                 match tokens.add(&token) {
@@ -155,6 +161,27 @@ mod tests {
             b"\x00\x01\x01p\x00\x00\x00\x01\x01",
         ];
         assert_eq!(Vec::from_iter(encode_parts(&tokens)), [expected.concat()]);
+    }
+
+    #[test]
+    fn the_grant_monitor_travels_with_its_token_and_its_role() {
+        let monitor = |name: &str, operator| {
+            let grants = Grants { monitor: true, operator, ..Grants::default() };
+            Credential::Token(Token { name: name.into(), hash: token_hash(name), grants, expires_ms: None })
+        };
+        let of_role = Credential::Monitor { role: "r".into() };
+        for (records, ending) in [
+            (vec![monitor("t", false)], &b"\x00\x00\x02\x00\x00\x00"[..]),
+            (vec![monitor("t", true)], b"\x00\x00\x03\x00\x00\x00"),
+            (vec![role(), of_role], b"\x03\x01r"),
+        ] {
+            let part = Vec::from_iter(encode_parts(&collected(&records).expect("valid"))).concat();
+            assert!(part.ends_with(ending), "{part:?}");
+            let mut copy = Tokens::default();
+            decode_part(&part, &mut copy).expect("valid");
+            assert_eq!(Vec::from_iter(Credential::all(&copy)), records);
+            assert_eq!(copy.version_needed(), crate::version::MONITORS);
+        }
     }
 
     #[test]

@@ -70,6 +70,9 @@ impl CredentialPlan {
                 self.change(UserChange::DeleteRole { name: name.clone() });
                 continue;
             };
+            if role.monitor && !wanted.monitor {
+                self.change(UserChange::SetMonitor { role: name.clone(), is_granted: false });
+            }
             for old in role.permissions.iter().filter(|old| !wanted.permissions.contains(old)) {
                 let (role, key, end) = (name.clone(), old.key.clone(), old.end.clone());
                 self.change(UserChange::RevokePermission { role, key, end });
@@ -82,6 +85,9 @@ impl CredentialPlan {
             let known = self.result.users().roles().get(name).cloned();
             if known.is_none() {
                 self.change(UserChange::AddRole { name: name.clone() });
+            }
+            if wanted.monitor && known.as_ref().is_none_or(|known| !known.monitor) {
+                self.change(UserChange::SetMonitor { role: name.clone(), is_granted: true });
             }
             for permission in &wanted.permissions {
                 if known.as_ref().is_none_or(|known| !known.permissions.contains(permission)) {
@@ -149,6 +155,7 @@ mod tests {
             7 => UserChange::AddRole { name },
             8 => UserChange::DeleteRole { name },
             9 => UserChange::RevokePermission { role: name, key, end: Vec::new() },
+            10 => UserChange::SetMonitor { role: name, is_granted: second > 0 },
             _ => {
                 let rights = [Rights::Read, Rights::Write, Rights::ReadWrite][second];
                 UserChange::GrantPermission {
@@ -169,7 +176,7 @@ mod tests {
     proptest! {
         #[test]
         fn one_plan_gives_the_credentials_of_the_source_and_keeps_the_own_tokens(
-            rounds in prop::collection::vec(prop::collection::vec((0..12u8, 0..3usize, 0..3usize), 0..40), 1..6),
+            rounds in prop::collection::vec(prop::collection::vec((0..13u8, 0..3usize, 0..3usize), 0..40), 1..6),
         ) {
             let (mut source, mut local) = (Tokens::default(), Tokens::from_iter([token("own", "own")]));
             let mut taken = TakenCredentials { has_passwords: true, ..TakenCredentials::default() };

@@ -77,6 +77,10 @@ impl Account {
         self.roles.iter().any(|role| !role.permissions.is_empty())
     }
 
+    pub(crate) fn may_monitor(&self) -> bool {
+        self.roles.iter().any(|role| role.monitor)
+    }
+
     pub(crate) fn has_key(&self, wanted: Rights, key: &Key) -> bool {
         self.permissions(wanted).any(|permission| permission.contains(key.as_bytes()))
     }

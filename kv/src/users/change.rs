@@ -58,6 +58,11 @@ pub enum UserChange {
     /// Has no effect if there is a key, or if authentication is disabled. From the cluster version
     /// [`SESSION_KEYS`](crate::version::SESSION_KEYS) on.
     OfferSessionKey(SessionKey),
+    /// Gives the grant `monitor` to a role, or takes it. This needs the cluster version [`MONITORS`](crate::version::MONITORS).
+    SetMonitor {
+        role: String,
+        is_granted: bool,
+    },
 }
 
 /// All but `Done` mean that nothing was changed.
@@ -100,6 +105,7 @@ impl UserChange {
             | UserChange::SetPassword { name, .. }
             | UserChange::AddRole { name }
             | UserChange::DeleteRole { name }
+            | UserChange::SetMonitor { role: name, .. }
             | UserChange::GrantPermission { role: name, .. }
             | UserChange::RevokePermission { role: name, .. } => vec![name],
             UserChange::GrantRole { user, role } | UserChange::RevokeRole { user, role } => vec![user, role],

@@ -59,6 +59,9 @@ pub struct Role {
     pub name: String,
     /// In the order of their keys.
     pub permissions: Vec<Permission>,
+    /// Whether it has the grant [`monitor`](crate::Grants::monitor), which etcd's API does not show. This is stored separately.
+    #[serde(skip)]
+    pub monitor: bool,
     /// The revision of the users at which it last lost a right.
     pub(super) narrowed_at: u64,
 }

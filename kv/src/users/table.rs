@@ -68,6 +68,20 @@ impl Users {
         self.session_key.as_ref()
     }
 
+    /// Gives the grant `monitor` to the roles that [`Users::monitoring_roles`] has named.
+    #[must_use]
+    pub fn with_monitoring_roles(mut self, names: BTreeSet<String>) -> Self {
+        for (_, role) in self.roles.iter_mut().filter(|(name, _)| names.contains(*name)) {
+            Arc::make_mut(role).monitor = true;
+        }
+        self
+    }
+
+    /// Returns the names of the roles with the grant `monitor`.
+    pub fn monitoring_roles(&self) -> BTreeSet<&str> {
+        self.roles.values().filter(|role| role.monitor).map(|role| role.name.as_str()).collect()
+    }
+
     /// Counts the changes.
     pub fn revision(&self) -> u64 {
         self.revision
@@ -122,6 +136,7 @@ impl Users {
             UserChange::DeleteRole { name } => self.delete_role(name),
             UserChange::GrantPermission { role, permission } => self.grant_permission(role, permission),
             UserChange::RevokePermission { role, key, end } => self.revoke_permission(role, key, end),
+            UserChange::SetMonitor { role, is_granted } => self.set_monitor(role, *is_granted),
         };
         self.revision += u64::from(changed == Ok(true));
         changed.err().unwrap_or(UserOutcome::Done)
@@ -170,7 +185,7 @@ impl Users {
     fn add_role(&mut self, name: &str) -> Changed {
         require(!self.roles.contains_key(name), UserOutcome::RoleExists)?;
         require(self.roles.len() < ROLES_MAX, UserOutcome::TooManyRoles)?;
-        let role = Role { name: name.into(), permissions: Vec::new(), narrowed_at: 0 };
+        let role = Role { name: name.into(), permissions: Vec::new(), monitor: false, narrowed_at: 0 };
         self.roles.insert(name.into(), role.into());
         Ok(true)
     }
@@ -206,6 +221,15 @@ impl Users {
         role.permissions.remove(place.ok_or(UserOutcome::PermissionNotGranted)?);
         role.narrowed_at = self.revision + 1;
         Ok(true)
+    }
+
+    fn set_monitor(&mut self, role: &str, is_granted: bool) -> Changed {
+        let role = Arc::make_mut(self.roles.get_mut(role).ok_or(UserOutcome::RoleNotFound)?);
+        if !is_granted {
+            require(role.monitor, UserOutcome::PermissionNotGranted)?;
+            role.narrowed_at = self.revision + 1;
+        }
+        Ok(std::mem::replace(&mut role.monitor, is_granted) != is_granted)
     }
 }
 

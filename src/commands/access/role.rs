@@ -3,14 +3,19 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
+use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
-use vaultdb_client::{Cluster, Permission, Rights, RoleInfo, Scope};
+use vaultdb_client::{Cluster, Permission, Rights, RoleInfo, Scope, Users};
+use vaultdb_kv::access::GrantWords;
 use vaultdb_kv::users::ROOT;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{confirm_unless, show_key};
 use crate::failure::Failure;
+
+const WORDS: GrantWords = GrantWords { all: "--all", literal: "--literal" };
+const MONITORING: &str = "read metrics and the cluster view";
 
 #[derive(Debug, Args)]
 #[command(mut_args = |flag| flag.global(true))]
@@ -43,9 +48,13 @@ enum Action {
     Grant {
         name: String,
         /// Writing does not include reading
-        rights: RightsName,
+        #[arg(required_unless_present = "monitor", conflicts_with = "monitor")]
+        rights: Option<RightsName>,
         #[command(flatten)]
         scope: ScopeArgs,
+        /// A * in a key or prefix is meant as that character
+        #[arg(long)]
+        literal: bool,
     },
     /// Takes the permission for exactly these keys from a role.
     Revoke {
@@ -63,29 +72,41 @@ enum RightsName {
 }
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("keys").required(true).args(["key", "prefix", "start"]))]
+#[command(group = ArgGroup::new("keys").required(true).args(["key", "prefix", "start", "all", "monitor"]))]
 struct ScopeArgs {
     /// One key
     #[arg(long)]
     key: Option<OsString>,
-    /// The keys with this prefix; "" means all keys
+    /// The keys with this prefix
     #[arg(long)]
     prefix: Option<OsString>,
     /// The keys from this one on
     #[arg(long, value_name = "KEY")]
     start: Option<OsString>,
-    /// With --start: only the keys below this one
-    #[arg(long, value_name = "KEY", conflicts_with_all = ["key", "prefix"])]
+    /// All keys
+    #[arg(long)]
+    all: bool,
+    /// With --start or --all: only the keys below this one
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["key", "prefix", "monitor"])]
     end: Option<OsString>,
+    /// No keys, but metrics and the cluster view
+    #[arg(long)]
+    monitor: bool,
 }
 
-impl From<ScopeArgs> for Scope {
-    fn from(ScopeArgs { key, prefix, start, end }: ScopeArgs) -> Self {
-        match [key, prefix, start, end].map(|given| given.map(|text| text.into_vec().into())) {
-            [Some(key), ..] => Scope::Key(key),
-            [_, Some(prefix), ..] => Scope::Prefix(prefix),
-            [.., start, end] => Scope::Range { start: start.expect("clap requires one of the three"), end },
-        }
+impl ScopeArgs {
+    /// Returns `None` for `--monitor`.
+    fn checked(self, is_literal: bool) -> Result<Option<Scope>, Failure> {
+        let given = [self.key, self.prefix, self.start, self.end];
+        let (flag, scope) = match given.map(|text| text.map(|text| Bytes::from(text.into_vec()))) {
+            [Some(key), ..] => ("--key", Scope::Key(key)),
+            [_, Some(prefix), ..] => ("--prefix", Scope::Prefix(prefix)),
+            [.., Some(start), end] => ("--start", Scope::Range { start, end }),
+            [.., end] => return Ok(self.all.then(|| Scope::below(end))),
+        };
+        let checked = WORDS.check(scope.beginning(), is_literal);
+        checked.map_err(|reason| Failure::usage(format!("flag {flag}: {reason}")))?;
+        Ok(Some(scope))
     }
 }
 
@@ -110,31 +131,57 @@ impl RoleArgs {
                 users.remove_role(&name).await?;
                 format!("role {name} is removed")
             }
-            Action::Grant { name, rights, scope } => {
-                let rights = match rights {
-                    RightsName::Read => Rights::Read,
-                    RightsName::Write => Rights::Write,
-                    RightsName::Readwrite => Rights::ReadWrite,
-                };
-                let permission = Permission { rights, scope: scope.into() };
-                users.grant_permission(&name, &permission).await?;
-                format!("role {name} may {}", describe_permission(&permission))
+            Action::Grant { name, rights, scope, literal } => {
+                let on_keys = rights.zip(scope.checked(literal)?);
+                format!("role {name} may {}", grant(&users, &name, on_keys, literal).await?)
             }
-            Action::Revoke { name, scope } => {
-                let scope = scope.into();
-                users.revoke_permission(&name, &scope).await?;
-                format!("role {name} has lost its permission for {}", describe_scope(&scope))
-            }
+            // A revocation that names no permission fails, so a `*` leaves no doubt.
+            Action::Revoke { name, scope } => match scope.checked(true)? {
+                Some(scope) => {
+                    users.revoke_permission(&name, &scope).await?;
+                    format!("role {name} has lost its permission for {}", describe_scope(&scope))
+                }
+                None => {
+                    users.revoke_monitor(&name).await?;
+                    format!("role {name} has lost its permission to {MONITORING}")
+                }
+            },
         };
         output.print(&done, &json!({ "done": true }))
     }
 }
 
-fn describe(RoleInfo { name, permissions }: &RoleInfo) -> String {
-    let allowed = match &permissions[..] {
+/// Grants rights on keys, or without any the grant `monitor`. Returns what the role may do with it.
+async fn grant(
+    users: &Users,
+    role: &str,
+    on_keys: Option<(RightsName, Scope)>,
+    is_literal: bool,
+) -> Result<String, Failure> {
+    let Some((rights, scope)) = on_keys else {
+        users.grant_monitor(role).await?;
+        return Ok(MONITORING.into());
+    };
+    let rights = match rights {
+        RightsName::Read => Rights::Read,
+        RightsName::Write => Rights::Write,
+        RightsName::Readwrite => Rights::ReadWrite,
+    };
+    let permission = Permission { rights, scope };
+    match is_literal {
+        true => users.grant_literal_permission(role, &permission).await?,
+        false => users.grant_permission(role, &permission).await?,
+    }
+    Ok(describe_permission(&permission))
+}
+
+fn describe(RoleInfo { name, permissions, monitor }: &RoleInfo) -> String {
+    let all =
+        Vec::from_iter(permissions.iter().map(describe_permission).chain(monitor.then(|| "monitor".into())));
+    let allowed = match &all[..] {
         _ if name == ROOT => "everything".to_owned(),
         [] => "no permissions".to_owned(),
-        all => all.iter().map(describe_permission).collect::<Vec<_>>().join(", "),
+        all => all.join(", "),
     };
     format!("{}: {allowed}", show_key(name.as_bytes()))
 }
@@ -154,8 +201,8 @@ fn describe_scope(scope: &Scope) -> String {
         Err(_) => show_key(key),
     };
     match scope {
+        _ if scope.stored() == Scope::all().stored() => "all keys".to_owned(),
         Scope::Key(key) => format!("the key {}", quote(key)),
-        Scope::Prefix(prefix) if prefix.is_empty() => "all keys".to_owned(),
         Scope::Prefix(prefix) => format!("the prefix {}", quote(prefix)),
         Scope::Range { start, end: None } => format!("from {} on", quote(start)),
         Scope::Range { start, end: Some(end) } => format!("from {} to before {}", quote(start), quote(end)),

@@ -1,12 +1,12 @@
 //! `vaultdb token`: creates, lists and revokes access tokens.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
 use vaultdb_client::{Cluster, CreatedToken, NewToken, Options, TokenInfo};
+use vaultdb_kv::access::GrantWords;
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{unix_ms, Grants};
 
@@ -60,23 +60,32 @@ struct CreateArgs {
     /// Unique in the cluster; optional with --join
     #[arg(value_name = "NAME", required_unless_present = "join")]
     name: Option<String>,
-    /// Allow reading keys with this prefix; "" means all keys
+    /// Allow reading keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     read: Vec<String>,
     /// Allow writing and reading keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     write: Vec<String>,
-    /// A * in a prefix is meant as that character: do not warn about it
+    /// Allow reading all keys
+    #[arg(long)]
+    read_all: bool,
+    /// Allow writing and reading all keys
+    #[arg(long)]
+    write_all: bool,
+    /// A * in a prefix is meant as that character
     #[arg(long)]
     literal: bool,
-    /// Allow operating the cluster: members, leadership, backups, metrics, events
+    /// Allow reading metrics and the cluster view, but no key
+    #[arg(long)]
+    monitor: bool,
+    /// Allow operating the cluster: members, leadership, metrics, events, and backups with all keys
     #[arg(long)]
     operator: bool,
     /// Allow everything, tokens included
     #[arg(long)]
     admin: bool,
     /// Allow new nodes to join: prints the value of --join-token
-    #[arg(long, conflicts_with_all = ["read", "write", "operator", "admin"])]
+    #[arg(long, conflicts_with_all = ["read", "write", "read_all", "write_all", "monitor", "operator", "admin"])]
     join: bool,
     /// How long the token is valid, such as 30d [default: unlimited; with --join 24h]
     #[arg(long, value_name = "DURATION")]
@@ -89,13 +98,30 @@ struct CreateArgs {
 }
 
 impl CreateArgs {
-    fn token(&self) -> NewToken {
-        let Self { operator, admin, join, .. } = *self;
-        NewToken {
-            name: self.name.clone().unwrap_or_else(|| format!("join-{}", unix_ms())),
-            grants: Grants { read: self.read.clone(), write: self.write.clone(), operator, admin, join },
-            ttl: self.ttl.clone(),
+    fn token(&self) -> Result<NewToken, Failure> {
+        let Self { read_all, write_all, literal, monitor, operator, admin, join, .. } = *self;
+        for (flag, all, prefixes) in
+            [("--read", "--read-all", &self.read), ("--write", "--write-all", &self.write)]
+        {
+            let words = GrantWords { all, literal: "--literal" };
+            let checked = prefixes.iter().try_for_each(|prefix| words.check(prefix.as_bytes(), literal));
+            checked.map_err(|reason| Failure::usage(format!("flag {flag}: {reason}")))?;
         }
+        Ok(NewToken {
+            name: self.name.clone().unwrap_or_else(|| format!("join-{}", unix_ms())),
+            grants: Grants {
+                read: self.read.clone(),
+                write: self.write.clone(),
+                monitor,
+                operator,
+                admin,
+                join,
+            },
+            read_all,
+            write_all,
+            literal,
+            ttl: self.ttl.clone(),
+        })
     }
 }
 
@@ -104,16 +130,13 @@ impl TokenArgs {
         let connect = |cluster: &ClusterArgs| cluster.check(env, Options::default());
         match self.what {
             What::Create(args) => {
-                let token = args.token();
-                let CreateArgs { literal, certificate, cluster, .. } = args;
+                let token = args.token()?;
+                let CreateArgs { certificate, cluster, .. } = args;
                 let dir = certificate.as_deref().map(certificate_dir).transpose().map_err(Failure::usage)?;
                 let created = match dir {
                     Some(dir) => create_with_certificate(&connect(&cluster)?, &token, &dir).await?,
                     None => connect(&cluster)?.create_token(&token).await?,
                 };
-                if !literal {
-                    warn_of_patterns(&token);
-                }
                 cluster.output.print(created.join_token.as_ref().unwrap_or(&created.token), &created)
             }
             What::List { cluster } => {
@@ -148,14 +171,6 @@ fn certificate_dir(given: &Path) -> Result<PathBuf, String> {
     locate(given).map_err(|error| format!("flag --certificate: {error}"))
 }
 
-/// Not an error: keys may contain a `*`, and scripts for earlier releases may grant them.
-fn warn_of_patterns(token: &NewToken) {
-    for warning in token.grants.pattern_warnings() {
-        let fix = format!("Run `vaultdb token revoke {}` and create it again", token.name);
-        let _ = writeln!(io::stderr(), "vaultdb: warning: {warning}. {fix}. If you mean a *, give --literal");
-    }
-}
-
 /// The key is never sent again, so a token whose files cannot be written is revoked.
 async fn create_with_certificate(
     cluster: &Cluster,
@@ -176,11 +191,15 @@ async fn create_with_certificate(
 
 /// A line with name, grants and expiry.
 fn describe(token: &TokenInfo, now_ms: u64) -> String {
-    let Grants { read, write, operator, admin, join } = &token.grants;
+    let Grants { read, write, monitor, operator, admin, join } = &token.grants;
     let keys = |verb: &str, prefixes: &[String]| {
-        prefixes.iter().map(|prefix| format!("{verb} \"{}\"", prefix.escape_debug())).collect::<Vec<_>>()
+        let show = |prefix: &String| match prefix.is_empty() {
+            true => format!("{verb} all keys"),
+            false => format!("{verb} \"{}\"", prefix.escape_debug()),
+        };
+        Vec::from_iter(prefixes.iter().map(show))
     };
-    let roles = [(operator, "operator"), (admin, "admin"), (join, "join")];
+    let roles = [(monitor, "monitor"), (operator, "operator"), (admin, "admin"), (join, "join")];
     let roles = roles.into_iter().filter(|(granted, _)| **granted).map(|(_, role)| role.to_owned());
     let mut grants: Vec<String> =
         keys("read", read).into_iter().chain(keys("write", write)).chain(roles).collect();
@@ -201,19 +220,18 @@ mod tests {
     use super::*;
 
     fn token(args: &[&str]) -> Option<NewToken> {
-        CreateArgs::try_parse_from(["create"].iter().chain(args)).ok().map(|args| args.token())
+        CreateArgs::try_parse_from(["create"].iter().chain(args)).ok()?.token().ok()
     }
 
     #[test]
     fn flags_become_grants() {
-        let flags = ["app", "--read", "", "--write", "a/", "--write", "b/", "--operator", "--ttl", "1h"];
-        let grants = Grants {
-            read: vec![String::new()],
-            write: vec!["a/".into(), "b/".into()],
-            operator: true,
-            ..Grants::default()
-        };
-        assert_eq!(token(&flags), Some(NewToken { name: "app".into(), grants, ttl: Some("1h".into()) }));
+        let flags = ["app", "--read-all", "--write", "a/", "--write", "b/", "--operator", "--ttl", "1h"];
+        let grants = Grants { write: vec!["a/".into(), "b/".into()], operator: true, ..Grants::default() };
+        let ttl = Some("1h".into());
+        assert_eq!(
+            token(&flags),
+            Some(NewToken { name: "app".into(), grants, read_all: true, ttl, ..NewToken::default() })
+        );
         assert!(token(&["--join"]).is_some_and(|token| token.grants.join));
         assert_eq!((token(&[]), token(&["a", "--join", "--admin"])), (None, None));
     }

@@ -16,7 +16,6 @@ use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::memory::Memory;
 use crate::node_options::{log_options, member_addr, store_options};
-use crate::security::{record_age, Mode};
 
 const USAGE: &str = "vaultdb recover --force-new-cluster -id NAME [FLAGS] <data-dir>";
 const ABOUT: &str = "Creates a new cluster from one surviving node";
@@ -68,10 +67,6 @@ impl RecoverArgs {
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
         let store = store_options(&shares);
         let log = log_options(&config, &shares);
-        // Opening the data of release 0.1.0 migrates them, and then nothing tells their age.
-        if Mode::of(&config, store.clone(), log.clone()) == Ok(Mode::Legacy) {
-            record_age(&config, true).map_err(Failure::other)?;
-        }
         let survivor = Survivor::open(&config.data_dir, &config.id, store, log)?;
         let addr = address(&config, survivor.facts());
         let is_converted = survivor.facts().is_converted;

@@ -1,6 +1,7 @@
 //! etcd's flags for tokens, and the other flags and feature gates that decide who gets in or whether peers connect.
 //!
-//! Invariant: such a flag is obeyed, or listed as *unmet*. An unmet flag stops a takeover, but no member that runs already.
+//! Invariant: such a flag is obeyed, or listed as *unmet*. An unmet flag stops a takeover. It stops any other start only
+//! if it is *doubtful*: it may let in somebody whom it seems to keep out.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -11,6 +12,7 @@ use vaultdb_edge::{CertificateRules, EtcdKey, JwtVerifier};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_tls::{check_revocation_list, CipherSuites};
 
+use super::certificates::idle_flags;
 use super::flags::{invalid, parse_switch, Flags};
 use crate::etcd_mode::TokenRules;
 use crate::failure::Failure;
@@ -94,7 +96,7 @@ pub fn source_ip(flags: &Flags) -> Option<IpAddr> {
 /// Lists the unmet flags other than `--auth-token`, and logs the gates that have no effect.
 pub fn unmet_flags(flags: &Flags, clients: Option<&CertificateRules>) -> Vec<Failure> {
     let mut unmet = unmet_by_tls(flags, clients);
-    unmet.extend(flags.disputed_keys.iter().cloned().map(Failure::usage));
+    unmet.extend(doubtful_flags(flags));
     for name in ["enable-v2", "enable-v2v3"].into_iter().filter(|name| flags.has(name)) {
         unmet.push(invalid(
             name,
@@ -121,6 +123,10 @@ pub fn unmet_flags(flags: &Flags, clients: Option<&CertificateRules>) -> Vec<Fai
         ));
     }
     unmet
+}
+
+pub fn doubtful_flags(flags: &Flags) -> Vec<Failure> {
+    flags.disputed_keys.iter().cloned().map(Failure::usage).chain(idle_flags(flags)).collect()
 }
 
 /// Lists the limits of VaultDB's TLS that would lock out clients whom etcd accepts.

@@ -1,6 +1,6 @@
 //! Turns etcd's flags into the certificates that a node shows, and the rules for those of its clients and peers.
 //!
-//! Invariant: a flag that asks for TLS or for certificates is never dropped without a word.
+//! Invariant: a flag that asks for TLS or for certificates applies to a URL, or stops the start.
 
 use std::path::{Path, PathBuf};
 
@@ -45,10 +45,25 @@ pub fn cipher_suites(flags: &Flags) -> Result<CipherSuites, Failure> {
     }
 }
 
-pub fn warn_of_plain_peers(flags: &Flags) {
-    if OF_PEERS.iter().any(|name| flags.has(name)) {
-        log::warn!("the peer URLs begin with http://, so peers need no certificate");
-    }
+/// Lists the flags that ask for certificates, but keep nobody out. etcd only warns of them.
+pub fn idle_flags(flags: &Flags) -> Vec<Failure> {
+    let has_https = |name: &&str| flags.list(name).iter().any(|url| url.starts_with("https:"));
+    let for_clients = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"];
+    let restrictions = ["client-crl-file", "client-cert-allowed-cn", "client-cert-allowed-hostname"];
+    let rules: [(&[&str], bool, &str); 3] = [
+        (&OF_PEERS, has_https(&"listen-peer-urls"), "https in the peer URLs"),
+        (
+            &["trusted-ca-file", "client-cert-auth"],
+            for_clients.iter().any(has_https),
+            "a client URL with https",
+        ),
+        (&restrictions, flags.has("trusted-ca-file"), "--trusted-ca-file"),
+    ];
+    let idle = rules.into_iter().filter(|(_, applies, _)| !applies).filter_map(|(names, _, needed)| {
+        let name = names.iter().find(|name| flags.has(name))?;
+        Some(invalid(name, format!("it keeps nobody out without {needed}: add that, or remove the flag")))
+    });
+    idle.collect()
 }
 
 /// See [`PeerRules::is_upgraded`].
@@ -82,12 +97,7 @@ pub fn secure_port(flags: &Flags, suites: &CipherSuites) -> Result<Port, Failure
 }
 
 pub fn client_rules(flags: &Flags) -> Result<Option<CertificateRules>, Failure> {
-    let Some(authority) = flags.get("trusted-ca-file") else {
-        if flags.has("client-crl-file") || flags.has("client-cert-allowed-hostname") {
-            log::warn!("clients need no certificate without --trusted-ca-file, so the flags that restrict theirs have no effect");
-        }
-        return Ok(None);
-    };
+    let Some(authority) = flags.get("trusted-ca-file") else { return Ok(None) };
     // The node issues no certificates, so its own authority has a secret that nobody else knows.
     let secret =
         ClusterSecret::random().map_err(|error| Failure::Other(format!("no random numbers: {error}")))?;

@@ -2,13 +2,20 @@
 
 use vaultdb_etcd::FlagLimits;
 use vaultdb_kv::limits::{TXN_LIST_MAX, TXN_LIST_MAX_MAX};
+use vaultdb_kv::member::is_loopback;
 
 use super::flags::Flags;
+use super::settings::CLIENT_URL;
 use crate::failure::Failure;
 
 pub fn flag_limits(flags: &Flags) -> Result<FlagLimits, Failure> {
     let hosts = flags.list("host-whitelist");
+    let client_urls = flags.urls("listen-client-urls", CLIENT_URL)?;
+    let http_urls = flags.urls("listen-client-http-urls", "")?;
+    let is_local = client_urls.iter().chain(&http_urls).all(|(_, url)| is_loopback(&url.address));
     Ok(FlagLimits {
+        // Only a browser can bring a stranger's request to such a member. Any other one accepts all names by default, as etcd does.
+        needs_own_host: is_local && hosts.is_empty(),
         refuses_json: flags.is_turned_off("enable-grpc-gateway"),
         hosts: if hosts.iter().any(|host| host == "*") { Vec::new() } else { hosts },
         write_bytes_max: count(flags, "max-request-bytes")?,

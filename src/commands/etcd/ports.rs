@@ -9,7 +9,7 @@ use vaultdb_kv::etcd_member::{EtcdMember, Url, ETCD_MEMBER_BYTES_MAX};
 use vaultdb_tls::CipherSuites;
 
 use super::access::{token_rules, unmet_flags};
-use super::certificates::{cipher_suites, client_rules, peer_certificate, secure_port, warn_of_plain_peers};
+use super::certificates::{cipher_suites, client_rules, peer_certificate, secure_port};
 use super::flags::{invalid, Flags};
 use super::limits::{flag_limits, txn_list_max};
 use super::membership::{Place, PEER_URL};
@@ -34,9 +34,6 @@ pub fn etcd_setup(
             "listen-peer-urls",
             format!("all must have the scheme of {}{origin}", member.peer_urls[0]),
         ));
-    }
-    if !has_tls {
-        warn_of_plain_peers(flags);
     }
     let suites = cipher_suites(flags)?;
     let ports = client_ports(flags, &suites)?;

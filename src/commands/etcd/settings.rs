@@ -36,6 +36,9 @@ const DECIDED_BY_FLAGS: [&str; 17] = [
     "CLIENT_CERT",
     "JWT_",
 ];
+/// Whoever sets one of these variables expects a closed node, so they are refused instead of ignored.
+const PROMISING_SECURITY: [&str; 4] =
+    ["VAULTDB_CLUSTER_SECRET", "VAULTDB_JOIN_TOKEN", "VAULTDB_TLS_CERT", "VAULTDB_TLS_CLIENT_CA"];
 /// The limits of `history_retention` and `history_revisions_min`.
 const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 const RETAINED_REVISIONS_MAX: u128 = 1_000_000_000;
@@ -54,6 +57,7 @@ pub fn etcd_dir(flags: &Flags) -> PathBuf {
 
 /// The node has no name, addresses or peers yet.
 pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -> Result<Config, Failure> {
+    refuse_native_security(env)?;
     let restores = env.iter().any(|(name, _)| name == "VAULTDB_RESTORE_FROM");
     let is_decided = |(name, _): &(OsString, OsString)| {
         let name = name.to_str().and_then(|name| name.strip_prefix("VAULTDB_"));
@@ -74,6 +78,8 @@ pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -
     let ignored =
         ignored.iter().map(|(name, _)| format!("variable {} has no effect in etcd mode", name.display()));
     config.notices.extend(ignored.chain(notices));
+    let advertised = flags.urls("advertise-client-urls", CLIENT_URL)?;
+    config.allowed_hosts.extend(advertised.into_iter().map(|(_, url)| url.address));
     if has_http {
         // This tells the memory budget that there are two servers.
         config.etcd_addr = flags.urls("listen-client-urls", CLIENT_URL)?.pop().map(|(_, url)| url.address);
@@ -81,6 +87,16 @@ pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -
         (config.haddr, config.advertise_haddr) = Default::default();
     }
     Ok(config)
+}
+
+fn refuse_native_security(env: &[(OsString, OsString)]) -> Result<(), Failure> {
+    let mut names = env.iter().filter(|(_, value)| !value.is_empty()).filter_map(|(name, _)| name.to_str());
+    match names.find(|name| PROMISING_SECURITY.iter().any(|start| name.starts_with(start))) {
+        Some(name) => Err(Failure::usage(format!(
+            "variable {name} protects nothing in etcd mode: unset it, and see docs/etcd/etcd-mode.md, \"Access control\""
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// A setting, the flag that errors name, and the value.

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use vaultdb_config::Config;
 use vaultdb_consensus::transport::call_peers_from;
 
-use super::access::source_ip;
+use super::access::{doubtful_flags, source_ip};
 use super::data_dir::{examine, lock_out_etcd, record_origin, Content};
 use super::flags::{invalid, Flags};
 use super::membership::place_node;
@@ -47,6 +47,9 @@ impl Start {
         let locked_database = lock_out_etcd(&layout)?;
         let content = examine(&layout)?;
         let setup = etcd_setup(&flags, layout, place_node(&mut config, &flags, &content)?)?;
+        if let Some(doubtful) = doubtful_flags(&flags).into_iter().next() {
+            return Err(doubtful);
+        }
         for unmet in &setup.unmet_flags {
             if matches!(content, Content::OfEtcd(..)) {
                 return Err(unmet.clone());

@@ -86,10 +86,9 @@ impl RestoreArgs {
         let state = self.state.check(unix_ms())?;
         let bump_revision = self.cluster.bump_revision;
         let mut config = self.cluster.config(env)?;
-        let shares = Memory::of(&config)?.shares;
         let given = config.data_dir.display().to_string();
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
-        let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
+        let mode = Mode::of(&config)?;
         let secrets = block_on(mode.find_secrets(&config)).map_err(Failure::other)?;
         let report = state.write(&config, bump_revision, secrets.as_ref())?;
         // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.

@@ -3,6 +3,7 @@
 //! ```text
 //! 0x00 'E' position block of events up to that revision (u64) and index (u32), both big endian
 //! 0x00 'I' index    hashes of the idempotency keys whose records the entry at that log index has discarded
+//! 0x00 'M'          names of the roles with the grant monitor
 //! 0x00 'Q'          quotas
 //! 0x00 'S'          key of the sessions in etcd mode
 //! 0x00 'a'          applied log id and revision, written with every batch
@@ -64,6 +65,7 @@ pub(crate) const STATE_HASH: &[u8] = &[0x00, b'h'];
 pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
 pub(crate) const DISCARDED_KEYS: &[u8] = &[0x00, b'I'];
 pub(crate) const ARCHIVE_STATE: &[u8] = &[0x00, b'V'];
+pub(crate) const MONITORING_ROLES: &[u8] = &[0x00, b'M'];
 pub(crate) const QUOTAS: &[u8] = &[0x00, b'Q'];
 pub(crate) const SESSION_KEY: &[u8] = &[0x00, b'S'];
 pub(crate) const AUTH_ENABLED: &[u8] = &[0x00, b'j'];

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
+use vaultdb_kv::users::Users;
 use vaultdb_kv::{version, Key, KeyBounds, Lease, LeaseId, Revision, Settings, Tokens, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
@@ -81,6 +82,9 @@ impl MemoryEngine {
             if metadata.applied.version >= version::ARCHIVE_STATE {
                 dump.extend(key_layout::encode(&settings.archive_state));
             }
+            if metadata.applied.version >= version::MONITORS {
+                dump.extend(key_layout::encode(&tokens.users().monitoring_roles()));
+            }
         }
         (metadata.applied.clone(), dump.into())
     }
@@ -95,7 +99,8 @@ impl MemoryEngine {
         Arc::make_mut(&mut settings).quotas = take_section("the quotas of the snapshot", &mut rest)?;
         metadata.idempotency.discarded = take_section("the idempotency keys of the snapshot", &mut rest)?;
         Arc::make_mut(&mut settings).archive_state = take_section("the archive of the snapshot", &mut rest)?;
-        let tokens = Arc::new(tokens.with_users(users));
+        let monitoring_roles = take_section("the roles that monitor in the snapshot", &mut rest)?;
+        let tokens = Arc::new(tokens.with_users(Users::with_monitoring_roles(users, monitoring_roles)));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
             let header = headers.next().unwrap_or(Header::plain(revision));
@@ -362,5 +367,17 @@ mod tests {
             let copy = MemoryEngine::from_dump(&dump).expect("just encoded");
             assert_eq!(copy.load_metadata().expect("in memory").tokens, tokens);
         }
+    }
+
+    #[test]
+    fn a_snapshot_has_the_roles_that_monitor() {
+        let mut tokens = Tokens::default();
+        tokens.change_users(&UserChange::AddRole { name: "r".into() });
+        tokens.change_users(&UserChange::SetMonitor { role: "r".into(), is_granted: true });
+        let engine = MemoryEngine::default();
+        engine.state.write().metadata.applied.version = version::MONITORS;
+        engine.state.write().metadata.tokens = tokens.clone().into();
+        let copy = MemoryEngine::from_dump(&engine.dump().1).expect("just encoded");
+        assert_eq!(*copy.load_metadata().expect("in memory").tokens, tokens);
     }
 }

@@ -143,10 +143,15 @@ impl StateHash {
     }
 
     fn add_token(&mut self, token: &Token) {
-        let Token { name, hash, grants: Grants { read, write, operator, admin, join }, expires_ms } = token;
+        let Token { name, hash, grants, expires_ms } = token;
+        let Grants { read, write, monitor, operator, admin, join } = grants;
         self.add(name.as_bytes());
         self.add(hash);
         self.add(&[*operator, *admin, *join, expires_ms.is_some()].map(u8::from));
+        // A token without this grant must have the same hash in all releases.
+        if *monitor {
+            self.add(b"monitor");
+        }
         self.add(&expires_ms.unwrap_or_default().to_le_bytes());
         for prefixes in [read, write] {
             self.add(&(prefixes.len() as u64).to_le_bytes());
@@ -299,6 +304,7 @@ mod tests {
             create(|token| token.hash[31] = 1),
             create(|token| token.grants.read = vec![String::new()]),
             create(|token| token.grants.write = vec![String::new()]),
+            create(|token| token.grants.monitor = true),
             create(|token| token.grants.operator = true),
             create(|token| token.grants.admin = true),
             create(|token| token.grants.join = true),

@@ -66,14 +66,14 @@ fn signs_in_and_out() {
     browser.wait_text("#sign-in-result", "is not valid");
     assert_eq!(browser.eval(ASKS), true);
     sign_in(&mut browser, "vdb_reader");
-    browser.wait_text("#verdict-more", "lacks the grant operator");
+    browser.wait_text("#verdict-more", "lacks the grant monitor");
     browser.activate("#sign-out");
     browser.wait("the page asks again", ASKS, TEXT);
 
     sign_in(&mut browser, " vdb_admin ");
     browser.wait("the page shows the cluster", SHOWS, TEXT);
     browser.wait("the tokens are listed", &format!("{ROWS}.length === 2"), TEXT);
-    let app = json!(["app", "read app/*, write all keys, operator", "expired"]);
+    let app = json!(["app", "read the prefix app/, write all keys, operator", "expired"]);
     assert_eq!(browser.eval(ROWS), json!([["admin", "everything", "never"], app]));
     looks(&mut browser, "the tokens");
     for name in ["admin", "app"] {

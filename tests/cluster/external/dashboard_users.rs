@@ -61,7 +61,7 @@ fn an_admin_manages_a_user_who_then_signs_in() {
     for (button, fields, done) in [
         ("#user-new", &[("name", "ada"), ("password", " pä "), ("again", " pä ")][..], "ada is added"),
         ("#role-new", &[("name", ROLE)], "<i>a/b is added"),
-        (&grant, &[("rights", "readwrite"), ("key", "app/")], "may read and write app/*"),
+        (&grant, &[("rights", "readwrite"), ("key", "app/")], "may read and write the prefix app/"),
         (&grant, &[("kind", "start"), ("key", "b"), ("end", "\\xff")], "may read from b to before \\xff"),
         ("Grant a role to ada", &[("role", ROLE)], "ada has the role <i>a/b"),
     ] {
@@ -81,13 +81,27 @@ fn an_admin_manages_a_user_who_then_signs_in() {
     browser.wait_text("#users-result", "has lost its permission");
     assert_eq!(stored(&cluster, "roles")[0]["permissions"], json!([app]));
 
+    change(&mut browser, &grant, &[("key", "app/*")]);
+    browser.wait_text("#account-result", "is not a pattern");
+    browser.activate("#account .cancel");
+    for (fields, allowance) in [
+        (&[("key", "a*"), ("literal", "true")][..], "read the prefix a*"),
+        (&[("kind", "all")], "read all keys"),
+        (&[("kind", "monitor")], "read metrics and the cluster view"),
+    ] {
+        change(&mut browser, &grant, fields);
+        browser.wait_text("#users-result", &format!("may {allowance}"));
+        change(&mut browser, &format!("Revoke {allowance} from {ROLE}"), &[]);
+        browser.wait_text("#users-result", &format!("lost its permission to {allowance}"));
+    }
+
     change(&mut browser, "Password of boss", &[("password", "second"), ("again", "second")]);
     browser.wait_text("#sign-in-result", "session has ended");
     let left = "[...document.querySelectorAll('[type=password]')].map((field) => field.value).join('') \
         + document.querySelector('#user-rows').textContent + sessionStorage.length";
     assert_eq!(browser.eval(left), "0");
     sign_in(&mut browser, "ada", " pä ");
-    browser.wait_text("#verdict-more", "the role root");
+    browser.wait_text("#verdict-more", "lacks the grant monitor");
     assert_eq!(browser.eval("document.querySelector('#users-tab').hidden"), true);
     browser.eval("location.hash = 'keys?key=app/a'");
     browser.wait_text("#key-value", "1");

@@ -55,7 +55,7 @@ impl Nginx {
     /// Sends a request without a body. Returns a function that reads up to the next line that contains a text.
     fn send(&self, request: &str, header: &str) -> impl FnMut(&str) -> String {
         let mut stream = self.connect().unwrap();
-        write!(stream, "{request} HTTP/1.1\r\nHost: kv:8080\r\n{header}\r\n\r\n").unwrap();
+        write!(stream, "{request} HTTP/1.1\r\nHost: localhost:8080\r\n{header}\r\n\r\n").unwrap();
         let mut lines = BufReader::new(stream).lines();
         move |text| lines.by_ref().map(Result::unwrap).find(|line| line.contains(text)).unwrap()
     }
@@ -109,5 +109,5 @@ fn the_documented_setup_passes_everything_on() {
     succeeds(nginx.client(&["put", &key, "-"]).stdin(input(&value)));
     assert!(succeeds(&mut nginx.client(&["get", &key])) == value);
     succeeds(&mut nginx.client(&["backup", "save", "file"]));
-    assert_eq!(nginx.send("DELETE /v1/kv/x", "Origin: http://kv:8080")("HTTP/"), "HTTP/1.1 200 OK");
+    assert_eq!(nginx.send("DELETE /v1/kv/x", "Origin: http://localhost:8080")("HTTP/"), "HTTP/1.1 200 OK");
 }

@@ -37,6 +37,7 @@ fn the_security_page_works_to_the_letter() {
 }
 
 #[test]
-fn nodes_join_with_the_token_that_the_first_one_prints() {
-    walk(&(section(PAGE, JOIN_TOKENS) + &as_page("cmp node0/cluster-secret node2/cluster-secret")));
+fn nodes_join_with_a_token_and_print_no_credential() {
+    let checks = "cmp node0/cluster-secret node2/cluster-secret\n! grep -F -e vdb_ -e vdbj_ -e vdbn_ -f node0/cluster-secret node?.log";
+    walk(&(section(PAGE, JOIN_TOKENS) + &as_page(checks)));
 }

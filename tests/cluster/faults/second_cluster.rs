@@ -393,10 +393,10 @@ fn a_second_cluster_is_reported_until_its_node_joins_again() {
 fn a_second_cluster_is_noticed_with_the_same_secret_and_with_another() {
     let mut cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(3) });
     cluster.must_put(0, "whose", "first");
-    let token = succeeds(&mut client(&cluster, &["token", "create", "app", "--read", ""]));
+    let token = succeeds(&mut client(&cluster, &["token", "create", "app", "--read-all"]));
     found_second_cluster(&mut cluster);
     // A token is a write, too.
-    succeeds(&mut client(&cluster, &["token", "create", "second", "--read", ""]));
+    succeeds(&mut client(&cluster, &["token", "create", "second", "--read-all"]));
     [1, 2].into_iter().for_each(|node| cluster.restart(node));
     wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
     // It does not know the token, which must not end the search.

@@ -104,8 +104,10 @@ fn a_client_signs_in_with_files_from_windows_and_never_shows_a_token() {
         assert!(stderr.contains("vdbn_…") && !stderr.contains(&admin), "{stderr}");
     }
 
-    let warned =
-        client(&cluster, &["token", "create", "a", "--read", "app/*", "--ttl", "30d"]).output().unwrap();
-    assert!(warned.status.success() && String::from_utf8_lossy(&warned.stderr).contains("not a pattern"));
+    for (flags, word) in
+        [(["--read", "app/*"], "--literal"), (["--read", ""], "--read-all"), (["--write", ""], "--write-all")]
+    {
+        fails(client(&cluster, &["token", "create", "b"]).args(flags), 2, &[word]);
+    }
     succeeds(&mut client(&cluster, &["token", "create", "b", "--read", "app/*", "--literal"]));
 }

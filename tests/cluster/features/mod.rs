@@ -26,6 +26,7 @@ mod listing;
 mod lock_command;
 mod long_clients;
 mod members;
+mod monitors;
 mod moving;
 mod old_directories;
 mod quotas;

@@ -11,15 +11,17 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::stream;
 use serde::Serialize;
+use serde_json::Value;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::{sleep, sleep_until, timeout};
 use vaultdb_actors::{ScanFrom, WorkerHandle};
 use vaultdb_kv::limits::{LIST_BYTES_MAX, LIST_ITEMS_MAX};
-use vaultdb_kv::{unix_ms, Consistency, DutyCycle, ListQuery, PageRequest, Revision};
+use vaultdb_kv::{unix_ms, Consistency, DutyCycle, ListQuery, Need, PageRequest, Revision};
 
 use crate::dashboard::member_reports::{poll, MemberReports, MemberView};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::problem::{Code, Problem};
+use crate::response::redaction::redact_cluster_view;
 use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Shared, Worker};
 
@@ -40,8 +42,15 @@ const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 50, pause_max: COUNT_TIM
 #[derive(Debug)]
 pub(crate) struct Hub {
     state: Mutex<State>,
-    updates: broadcast::Sender<Bytes>,
+    updates: broadcast::Sender<Update>,
     background: Once,
+}
+
+/// The event of one round, which is encoded once for all watchers.
+#[derive(Debug, Clone)]
+struct Update {
+    for_operators: Bytes,
+    for_monitors: Bytes,
 }
 
 #[derive(Debug, Default)]
@@ -83,21 +92,29 @@ pub(crate) async fn cluster(
     if call.is_head() {
         return Ok(Reply::new(media, Content::Omitted));
     }
-    let mut watcher = watch(worker, history, hub)?;
+    let mut watcher = watch(worker, history, hub, call.caller.may(&Need::Operator))?;
     if is_stream {
         return Ok(Reply::new(media, watcher.into_content()));
     }
     if !watcher.wait_for_reports().await {
         return Err(Problem::new(Code::Starting, "the node is starting or stopping"));
     }
-    Ok(Reply::json(&watcher.snapshot()))
+    Ok(match watcher.is_operator {
+        true => Reply::json(&watcher.snapshot()),
+        false => Reply::json(&watcher.snapshot().redacted()),
+    })
 }
 
 /// Starts the polling task if necessary.
 ///
 /// # Errors
 /// 429 `overloaded` at [`WATCHERS_MAX`].
-fn watch(worker: &Rc<Worker>, history: &Arc<TrafficHistory>, hub: &Arc<Hub>) -> Result<Watcher, Problem> {
+fn watch(
+    worker: &Rc<Worker>,
+    history: &Arc<TrafficHistory>,
+    hub: &Arc<Hub>,
+    is_operator: bool,
+) -> Result<Watcher, Problem> {
     let mut state = hub.state();
     if state.watchers >= WATCHERS_MAX {
         let detail = format!("{WATCHERS_MAX} clients watch this node already");
@@ -107,7 +124,13 @@ fn watch(worker: &Rc<Worker>, history: &Arc<TrafficHistory>, hub: &Arc<Hub>) -> 
     let updates = hub.updates.subscribe();
     start_polling(worker, history, hub, &mut state);
     let has_reports = state.is_current;
-    Ok(Watcher { hub: Arc::clone(hub), shared: Arc::clone(&worker.shared), updates, has_reports })
+    Ok(Watcher {
+        hub: Arc::clone(hub),
+        shared: Arc::clone(&worker.shared),
+        updates,
+        has_reports,
+        is_operator,
+    })
 }
 
 /// Without watchers, the task ends after one round.
@@ -159,7 +182,7 @@ async fn keep_polling(worker: Rc<Worker>, history: Arc<TrafficHistory>, mut guar
         let polled_ms = unix_ms();
         let round = poll(&worker, &history, |name| hub.state().reports.known(name)).await;
         let time_ms = unix_ms();
-        let update = {
+        let frame = {
             let mut state = hub.state();
             let nodes = state.reports.merge(round, polled_ms);
             if state.watchers == 0 {
@@ -169,7 +192,11 @@ async fn keep_polling(worker: Rc<Worker>, history: Arc<TrafficHistory>, mut guar
                 return;
             }
             (state.is_current, state.keys) = (true, keys);
-            Frame { gathered_by: &worker.shared.options.node_name, time_ms, keys, nodes }.to_event("update")
+            Frame { gathered_by: &worker.shared.options.node_name, time_ms, keys, nodes }
+        };
+        let update = Update {
+            for_operators: event("update", &frame),
+            for_monitors: event("update", &frame.redacted()),
         };
         // Fails without watchers, which the next round notices.
         let _ = hub.updates.send(update);
@@ -186,19 +213,26 @@ struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    /// A server-sent event. JSON has no line breaks, so it is one line of data.
-    fn to_event(&self, name: &str) -> Bytes {
-        let json = serde_json::to_string(self).expect("plain data always serializes");
-        format!("event: {name}\ndata: {json}\n\n").into()
+    fn redacted(&self) -> Value {
+        let mut view = serde_json::to_value(self).expect("plain data always serializes");
+        redact_cluster_view(&mut view);
+        view
     }
+}
+
+/// A server-sent event. JSON has no line breaks, so it is one line of data.
+fn event(name: &str, frame: &impl Serialize) -> Bytes {
+    let json = serde_json::to_string(frame).expect("plain data always serializes");
+    format!("event: {name}\ndata: {json}\n\n").into()
 }
 
 /// A client of `/v1/cluster`, counted until it is dropped.
 struct Watcher {
     hub: Arc<Hub>,
     shared: Arc<Shared>,
-    updates: broadcast::Receiver<Bytes>,
+    updates: broadcast::Receiver<Update>,
     has_reports: bool,
+    is_operator: bool,
 }
 
 impl Drop for Watcher {
@@ -233,16 +267,19 @@ impl Watcher {
     async fn next_event(&mut self, has_snapshot: bool) -> Option<Bytes> {
         if has_snapshot {
             if let Ok(update) = self.next_update().await? {
-                return Some(update);
+                return Some(if self.is_operator { update.for_operators } else { update.for_monitors });
             }
         } else if !self.wait_for_reports().await {
             return None;
         }
-        Some(self.snapshot().to_event("snapshot"))
+        Some(match self.is_operator {
+            true => event("snapshot", &self.snapshot()),
+            false => event("snapshot", &self.snapshot().redacted()),
+        })
     }
 
     /// `None` if the server stops or the polling task is lost.
-    async fn next_update(&mut self) -> Option<Result<Bytes, RecvError>> {
+    async fn next_update(&mut self) -> Option<Result<Update, RecvError>> {
         let Self { shared, updates, .. } = self;
         tokio::select! {
             () = shared.stop.wait() => None,

@@ -2,7 +2,7 @@
 
 use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
-use vaultdb_actors::{JoinRequest, MemberOrder, MemberReply, NodeStatus};
+use vaultdb_actors::{JoinRequest, MemberOrder, MemberReply};
 use vaultdb_kv::limits::INSTANCE_BYTES_MAX;
 use vaultdb_kv::member::{check_address, check_node_name};
 use vaultdb_kv::{MemberAddr, MemberRole, Need, NodeId, Revision, Versions};
@@ -11,6 +11,7 @@ use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
 use crate::request::json::{parse, parse_optional};
+use crate::response::redaction::redact_status;
 use crate::response::reply::Reply;
 use crate::response::status_json::{MemberView, StatusView};
 use crate::worker::{Call, Worker};
@@ -64,24 +65,10 @@ struct Promoted<'a> {
 pub(crate) async fn status(worker: &Worker, call: Call<'_>) -> Reply {
     let mut status = worker.node.status().await;
     if call.caller.check(&Need::Operator).is_err() {
-        hide_problems(&mut status);
+        redact_status(&mut status);
     }
     let status = StatusView::of(status);
     Reply::json(&status).at(status.store.revision)
-}
-
-/// Those of following and of the backup may name a key, or quote what the source or the archive has answered. The settings
-/// name the archive.
-fn hide_problems(status: &mut NodeStatus) {
-    status.settings.clear();
-    let components = status.health.components.iter_mut();
-    let reasons = components
-        .filter(|part| matches!(&*part.name, "follow" | "backup" | "settings"))
-        .map(|part| &mut part.reason);
-    let of_backup = status.backup.iter_mut().map(|backup| &mut backup.problem);
-    for problem in reasons.chain(of_backup).chain([&mut status.follow.problem]).flatten() {
-        *problem = "the reason is shown only to tokens with the grant operator".into();
-    }
 }
 
 /// `GET /v1/members`

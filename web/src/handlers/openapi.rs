@@ -70,7 +70,8 @@ mod tests {
             Access::KeysOfRequest if !verb.is_read() => json!([{"token": ["write"]}]),
             Access::ReadKey | Access::KeysOfRequest => json!([{"token": ["read"]}]),
             Access::WriteKey => json!([{"token": ["write"]}]),
-            Access::Metrics | Access::Operator | Access::Compact | Access::ListLeases => {
+            Access::Metrics | Access::Monitor => json!([{"token": ["monitor"]}, {"token": ["operator"]}]),
+            Access::Operator | Access::Compact | Access::ListLeases => {
                 json!([{"token": ["operator"]}])
             }
             Access::Admin | Access::AdminOrOwn => json!([{"token": ["admin"]}]),

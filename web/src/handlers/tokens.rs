@@ -8,7 +8,7 @@ use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
 use vaultdb_actors::tokens;
 use vaultdb_client::{ClientCertificate, TokenInfo};
-use vaultdb_kv::access::{token_hash, token_text, TokenHash};
+use vaultdb_kv::access::{token_hash, token_text, GrantWords, TokenHash};
 use vaultdb_kv::cluster_secret::random_bytes;
 use vaultdb_kv::limits::TOKENS_MAX;
 use vaultdb_kv::member::check_node_name;
@@ -37,6 +37,12 @@ struct TokenBody {
     #[serde(default)]
     write: Vec<String>,
     #[serde(default)]
+    read_all: bool,
+    #[serde(default)]
+    write_all: bool,
+    #[serde(default)]
+    monitor: bool,
+    #[serde(default)]
     operator: bool,
     #[serde(default)]
     admin: bool,
@@ -60,8 +66,6 @@ struct Created<'a> {
     certificate: Option<ClientCertificate>,
     expires_ms: Option<u64>,
     revision: Revision,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
 }
 
 /// `POST /v1/tokens`. If its answer is lost, the name is taken by a token that nobody has: it can be revoked.
@@ -71,7 +75,7 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let secret = random_bytes().map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     let text = token_text(&secret);
     let body: TokenBody = parse(&request.body)?;
-    let TokenBody { certificate: wants_certificate, literal: is_literal, .. } = body;
+    let wants_certificate = body.certificate;
     let token = new_token(body, token_hash(&text), unix_ms())?;
     // First, so that a failure leaves no token behind.
     let certificate = wants_certificate.then(|| issue(worker, &token)).transpose()?;
@@ -88,9 +92,7 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     check(outcome, &name)?;
     let join_token = JoinToken { authority_pin: *authority_pin, token: text.clone() };
     let join_token = grants.join.then(|| join_token.to_string());
-    let warnings = if is_literal { Vec::new() } else { grants.pattern_warnings() };
-    let created =
-        Created { name: &name, token: &text, join_token, certificate, expires_ms, revision, warnings };
+    let created = Created { name: &name, token: &text, join_token, certificate, expires_ms, revision };
     Ok(Reply::json(&created).at(revision))
 }
 
@@ -107,16 +109,34 @@ fn issue(worker: &Worker, token: &Token) -> Result<ClientCertificate, Problem> {
 }
 
 fn new_token(body: TokenBody, hash: TokenHash, now_ms: u64) -> Result<Token, Problem> {
-    let TokenBody { name, read, write, operator, admin, join, ttl, .. } = body;
+    let TokenBody { name, monitor, operator, admin, join, ttl, literal, .. } = body;
+    let read = prefixes("read", body.read, (body.read_all, r#""read_all": true"#), literal)?;
+    let write = prefixes("write", body.write, (body.write_all, r#""write_all": true"#), literal)?;
     let ttl = ttl.map(|text| parse_duration(&text.0).map_err(|reason| Problem::parameter("ttl", reason)));
     let ttl = ttl.transpose()?.or(join.then_some(JOIN_TTL_DEFAULT));
     if ttl.is_some_and(|ttl| ttl < Duration::from_secs(1)) {
         return Err(Problem::parameter("ttl", "must be at least 1s"));
     }
     let expires_ms = ttl.map(|ttl| now_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)));
-    let token = Token { name, hash, grants: Grants { read, write, operator, admin, join }, expires_ms };
+    let token =
+        Token { name, hash, grants: Grants { read, write, monitor, operator, admin, join }, expires_ms };
     token.check()?;
     Ok(token)
+}
+
+/// Returns the prefixes of one field as they are stored, where the empty one stands for all keys.
+fn prefixes(
+    field: &'static str,
+    mut given: Vec<String>,
+    (has_all, all): (bool, &'static str),
+    is_literal: bool,
+) -> Result<Vec<String>, Problem> {
+    let words = GrantWords { all, literal: r#""literal": true"# };
+    for prefix in &given {
+        words.check(prefix.as_bytes(), is_literal).map_err(|reason| Problem::parameter(field, reason))?;
+    }
+    given.extend(has_all.then(String::new));
+    Ok(given)
 }
 
 /// `GET /v1/tokens`

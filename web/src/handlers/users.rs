@@ -12,9 +12,9 @@ use serde::Deserialize;
 use serde_json::json;
 use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::users;
-use vaultdb_client::{Permission, RoleInfo, Scope, UserInfo};
+use vaultdb_client::{Permission, RoleInfo, UserInfo};
 use vaultdb_edge::{audit_name, user_rules};
-use vaultdb_kv::users::{self as stored, PasswordHash, Role, User, UserChange, UserOutcome, Users};
+use vaultdb_kv::users::{PasswordHash, Role, User, UserChange, UserOutcome, Users};
 use vaultdb_kv::ReadError;
 
 use crate::audit_log::note_names;
@@ -23,6 +23,7 @@ use crate::handlers::body::{read_body, BodyLimit, SMALL_BODY};
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
 use crate::request::key_path::percent_decode;
+use crate::request::permission_json::PermissionBody;
 use crate::request::query::{decode, find};
 use crate::response::reply::Reply;
 use crate::route::Route;
@@ -154,15 +155,8 @@ async fn parse_change(
         Route::UserRevoke => UserChange::RevokeRole { user: name, role: parse::<RoleOfUserBody>(body)?.role },
         Route::Roles => UserChange::AddRole { name: parse::<RoleBody>(body)?.name },
         Route::Role => UserChange::DeleteRole { name },
-        Route::RoleGrant => {
-            let Permission { rights, scope } = parse(body)?;
-            let (key, end) = scope.stored();
-            UserChange::GrantPermission { role: name, permission: stored::Permission { key, end, rights } }
-        }
-        Route::RoleRevoke => {
-            let (key, end) = parse::<Scope>(body)?.stored();
-            UserChange::RevokePermission { role: name, key, end }
-        }
+        Route::RoleGrant => parse::<PermissionBody>(body)?.grant(name)?,
+        Route::RoleRevoke => parse::<PermissionBody>(body)?.revoke(name)?,
         _ => return Err(Problem::new(Code::Internal, "the route does not change users")),
     })
 }
@@ -203,7 +197,8 @@ fn user_view(user: &User) -> UserInfo {
 }
 
 fn role_view(role: &Role) -> RoleInfo {
-    RoleInfo { name: role.name.clone(), permissions: role.permissions.iter().map(Permission::from).collect() }
+    let permissions = role.permissions.iter().map(Permission::from).collect();
+    RoleInfo { name: role.name.clone(), permissions, monitor: role.monitor }
 }
 
 fn name_in_path(call: Call<'_>) -> Result<String, Problem> {

@@ -87,7 +87,14 @@ impl Operation {
 pub fn grants(kind: &str, prefix: &str) -> Grants {
     let prefixes = |of| if kind == of { vec![prefix.to_owned()] } else { Vec::new() };
     let (read, write) = (prefixes("read"), prefixes("write"));
-    Grants { read, write, operator: kind == "operator", admin: kind == "admin", join: kind == "join" }
+    Grants {
+        read,
+        write,
+        monitor: kind == "monitor",
+        operator: kind == "operator",
+        admin: kind == "admin",
+        join: kind == "join",
+    }
 }
 
 /// A server with a key, a token and another member that are named [`KNOWN`].
@@ -137,7 +144,7 @@ fn requests_without_a_valid_token_learn_nothing() {
 #[test]
 fn each_route_needs_its_grant() {
     let (server, peer) = server();
-    let kinds = ["read", "write", "operator", "join", "admin"];
+    let kinds = ["read", "write", "monitor", "operator", "join", "admin"];
     let tokens =
         kinds.map(|kind| (kind, KNOWN, server.token(&format!("{kind}-known"), grants(kind, KNOWN), None)));
     let others = ["read", "write"]

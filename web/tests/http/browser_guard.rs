@@ -21,7 +21,7 @@ fn send(server: &TestServer, request: &str) -> Answer {
 }
 
 #[test]
-fn own_and_private_names_are_accepted() {
+fn own_names_are_accepted() {
     let server = server();
     for host in [
         "localhost",
@@ -33,13 +33,6 @@ fn own_and_private_names_are_accepted() {
         "[2001:DB8::1]:11000",
         "NODE1.example.org",
         "db.example.org.",
-        "kv",
-        "my_app-db:11000",
-        "vaultdb.internal",
-        "VaultDB.Internal.:80",
-        "vaultdb.default.svc",
-        "vaultdb.default.svc.cluster.local",
-        "nas.home.arpa",
         "db.localhost",
     ] {
         let answer = send(&server, &format!("GET /status HTTP/1.1\r\nHost: {host}\r\n\r\n"));
@@ -48,7 +41,7 @@ fn own_and_private_names_are_accepted() {
     // An absolute target replaces the header, and HTTP/1.0 needs none.
     for request in [
         "GET http://localhost:11000/status HTTP/1.1\r\nHost: evil.example",
-        "GET http://node1/status HTTP/1.0",
+        "GET http://node1.example.org/status HTTP/1.0",
         "GET /status HTTP/1.0",
         "GET /status HTTP/1.0\r\nHost:",
     ] {
@@ -57,11 +50,15 @@ fn own_and_private_names_are_accepted() {
 }
 
 #[test]
-fn names_of_public_dns_are_refused() {
+fn all_other_names_are_refused() {
     let server = server();
     for (host, name) in [
         ("evil.example:11000", "evil.example"),
         ("ai.:11000", "ai."),
+        ("kv", "kv"),
+        ("printer.local", "printer.local"),
+        ("wifi.internal:11000", "wifi.internal"),
+        ("notlocalhost", "notlocalhost"),
         ("internal.example.com", "internal.example.com"),
         ("evil.notlocal", "evil.notlocal"),
         ("evil.arpa", "evil.arpa"),
@@ -111,10 +108,11 @@ fn web_pages_of_other_origins() {
         ("Sec-Fetch-Site: none\r\nSec-Fetch-Dest: document\r\n", true),
         ("Sec-Fetch-Site: cross-site\r\nSec-Fetch-Dest: document\r\n", true),
         // Through a development proxy.
-        ("Origin: http://localhost:3000\r\n", true),
         ("Origin: http://127.0.0.1\r\nSec-Fetch-Site: same-origin\r\n", true),
-        ("Origin: https://[::1]:5173\r\n", true),
-        ("Origin: http://app.localhost:3000\r\n", true),
+        ("Origin: https://[::1]:5173\r\nSec-Fetch-Site: same-origin\r\n", true),
+        ("Origin: http://app.localhost:3000\r\nSec-Fetch-Site: same-origin\r\n", true),
+        // Browsers send no Sec-Fetch-Site to an address such as 0.0.0.0.
+        ("Origin: http://localhost:3000\r\n", false),
         // A form of such a page that is sent to the node directly.
         ("Origin: http://localhost:3000\r\nSec-Fetch-Site: same-site\r\nSec-Fetch-Dest: document\r\n", false),
         ("Origin: http://localhost:3000.evil.example\r\n", false),

@@ -163,7 +163,7 @@ fn other_sites_cannot_use_the_certificate_of_a_browser() {
         ("Sec-Fetch-Site: same-origin\r\n", 200),
         ("Sec-Fetch-Site: same-site\r\nSec-Fetch-Dest: document\r\n", 401),
         ("Sec-Fetch-Site: cross-site\r\nSec-Fetch-Dest: document\r\n", 401),
-        ("Origin: http://localhost:3000\r\n", 401),
+        ("Origin: https://localhost\r\n", 401),
         ("Origin: https://other.example\r\n", 403),
     ] {
         let mut conn = connect(&server, &identity);

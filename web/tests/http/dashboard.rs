@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{json, Value};
 use vaultdb_web::WATCHERS_MAX;
 
+use crate::access::grants;
 use crate::client::Chunks;
 use crate::peer::{Peer, Request};
 use crate::server::{TestServer, UNREACHED, WAIT_MAX};
@@ -148,6 +149,28 @@ fn traffic_history() {
     let since = figure["time_ms"].as_u64().unwrap();
     let later = server.get(&format!("/v1/observation?figures_since_ms={since}")).ok();
     assert!(later["figures"].as_array().unwrap().iter().all(|f| f["time_ms"].as_u64().unwrap() > since));
+}
+
+#[test]
+fn only_operators_see_what_may_name_a_key() {
+    const KEY: &str = "app/confidential";
+    let server = TestServer::secure(|_, _| ());
+    let peer = Peer::start(&server);
+    let mut revealing = report(7, &[]);
+    revealing["events"] = json!([{"seq": 1, "component": "follow", "detail": KEY}]);
+    revealing["resources"] = json!({"slow_requests": [{"keys": KEY}]});
+    revealing["status"] = json!({"follow": {"problem": KEY}, "backup": {"problem": KEY}, "settings": [KEY],
+        "health": {"components": [{"name": "follow", "reason": KEY}, {"name": "disk", "reason": "is full"}]}});
+    peer.answer(200, revealing);
+    for (kind, sees_key) in [("operator", true), ("monitor", false)] {
+        let token = server.token(kind, grants(kind, ""), None);
+        let once = server.conn_with(&token).call("GET", "/v1/cluster", "", None).ok();
+        let mut stream = Events(Chunks::get(server.conn_with(&token), "/v1/cluster", STREAM));
+        for view in [once, stream.next().unwrap().1, stream.next().unwrap().1] {
+            let text = view.to_string();
+            assert!(text.contains("is full") && text.contains(KEY) == sees_key, "{kind}: {text}");
+        }
+    }
 }
 
 /// A stream begins with a snapshot; updates hold only what is new.

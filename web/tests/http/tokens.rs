@@ -38,6 +38,28 @@ fn tokens_are_created_and_revoked() {
     server.get("/status").ok();
 }
 
+#[test]
+fn all_keys_and_a_star_are_granted_by_their_words() {
+    let server = TestServer::secure(|_, _| ());
+    for key in ["a", "b*"] {
+        server.put(&format!("/v1/kv/{key}"), "1").ok();
+    }
+    for (body, expected) in [
+        (r#"{"name":"reader","read_all":true}"#, [200, 200, 403]),
+        (r#"{"name":"star","read":["b*"],"literal":true}"#, [403, 200, 403]),
+        (r#"{"name":"writer","write_all":true}"#, [200, 200, 200]),
+    ] {
+        let created = server.post("/v1/tokens", body).ok();
+        let token = created["token"].as_str().unwrap();
+        let requests = [("GET", "/v1/kv/a"), ("GET", "/v1/kv/b*"), ("DELETE", "/v1/kv/a")];
+        assert_eq!(
+            requests.map(|(method, target)| status(&server, token, method, target)),
+            expected,
+            "{body}"
+        );
+    }
+}
+
 /// Tokens for new nodes expire unless told otherwise. They come with what a node needs to recognise the cluster.
 #[test]
 fn join_tokens() {
@@ -80,6 +102,10 @@ fn invalid_orders() {
         (r#"{"name":"a/b"}"#, "invalid_parameter", "a/b"),
         (r#"{"name":"a","ttl":"1mo"}"#, "invalid_parameter", "ttl"),
         (r#"{"name":"a","ttl":"1ms"}"#, "invalid_parameter", "ttl"),
+        (r#"{"name":"a","read":["a/",""]}"#, "invalid_parameter", "read_all"),
+        (r#"{"name":"a","write":[""],"literal":true}"#, "invalid_parameter", "write_all"),
+        (r#"{"name":"a","read":["app/*"]}"#, "invalid_parameter", "literal"),
+        (r#"{"name":"a","write":["*"]}"#, "invalid_parameter", "write_all"),
         (&many, "invalid_parameter", "read"),
     ] {
         let problem = server.post("/v1/tokens", body).problem(400, code);

@@ -2,7 +2,6 @@
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
-use serde_json::json;
 use vaultdb_kv::{unix_ms, version, Command, Grants};
 
 use crate::server::TestServer;
@@ -109,18 +108,4 @@ fn times_are_local_to_the_given_zone() {
     assert_eq!(diff("from=2&to=9999-01-01T00:00Z").ok()["to"], 3);
     server.post("/v1/undo?prefix=a&to=yesterday+14:05&tz=UTC", "").ok();
     assert_eq!(server.get("/v1/kv/a").text(), "1");
-}
-
-#[test]
-fn a_star_in_a_prefix_is_granted_with_a_warning() {
-    let server = TestServer::secure(|_, _| ());
-    let created = server.post("/v1/tokens", r#"{"name":"a","read":["app/*","b/"],"write":["*"]}"#).ok();
-    let warnings: Vec<String> = serde_json::from_value(created["warnings"].clone()).unwrap();
-    assert!(
-        matches!(&warnings[..], [app, all] if app.contains("\"app/\" covers") && all.contains("\"\" covers"))
-    );
-    assert_eq!(server.get("/v1/tokens").ok()["tokens"][0]["read"], json!(["app/*", "b/"]));
-    for body in [r#"{"name":"b","read":["app/*"],"literal":true}"#, r#"{"name":"c","read":["app/"]}"#] {
-        assert_eq!(server.post("/v1/tokens", body).ok().get("warnings"), None);
-    }
 }

@@ -70,7 +70,6 @@ fn permissions_are_stored_as_etcd_has_them_and_revoked_as_they_are_shown() {
     for (scope, key, end) in [
         (json!({ "key": "a" }), &b"a"[..], &b""[..]),
         (json!({ "prefix": "a/" }), b"a/", b"a0"),
-        (json!({ "prefix": "" }), b"\0", b"\0"),
         (json!({ "prefix_base64": "Yf8=" }), b"a\xff", b"b"),
         (json!({ "start": "a" }), b"a", b"\0"),
         (json!({ "start": "\0", "end_base64": "/w==" }), b"\0", b"\xff"),
@@ -82,6 +81,24 @@ fn permissions_are_stored_as_etcd_has_them_and_revoked_as_they_are_shown() {
         assert_eq!((&stored.key[..], &stored.end[..]), (key, end), "{scope}");
         assert_eq!(server.get(&format!("/v1/{path}")).ok()["permissions"], json!([permission]));
         post(&server, &format!("{path}/revoke"), scope).ok();
+    }
+}
+
+#[test]
+fn all_keys_and_a_star_are_granted_by_their_words() {
+    let server = TestServer::secure(|_, _| ());
+    post(&server, "roles", json!({ "name": "app" })).ok();
+    for (granted, shown, revoked) in [
+        (json!({ "rights": "read", "all": true }), "", json!({ "all": true })),
+        (json!({ "rights": "read", "all": true }), "", json!({ "prefix": "" })),
+        (json!({ "rights": "read", "prefix": "a*", "literal": true }), "a*", json!({ "prefix": "a*" })),
+    ] {
+        post(&server, "roles/app/grant", granted).ok();
+        assert_eq!(
+            server.get("/v1/roles/app").ok()["permissions"],
+            json!([{ "rights": "read", "prefix": shown }])
+        );
+        post(&server, "roles/app/revoke", revoked).ok();
     }
 }
 
@@ -110,6 +127,14 @@ fn mistakes_are_named_and_change_nothing() {
         ("roles/app/grant", json!({ "rights": "read", "key": "a", "end": "b" }), 400, "give a key"),
         ("roles/app/grant", json!({ "rights": "read", "start": "a", "ends": "b" }), 400, "ends"),
         ("roles/app/grant", json!({ "rights": "read", "start": "", "end": "\0" }), 400, "no keys"),
+        ("roles/app/grant", json!({ "rights": "read", "prefix": "" }), 400, "\"all\": true"),
+        ("roles/app/grant", json!({ "rights": "read", "start": "", "literal": true }), 400, "\"all\": true"),
+        ("roles/app/grant", json!({ "rights": "read", "prefix": "app/*" }), 400, "\"literal\": true"),
+        ("roles/app/grant", json!({ "rights": "read", "key": "app/*" }), 400, "\"literal\": true"),
+        ("roles/app/grant", json!({ "rights": "read", "all": true, "prefix": "a" }), 400, "give a key"),
+        ("roles/app/grant", json!({ "rights": "read", "all": true, "start": "a" }), 400, "a start"),
+        ("roles/app/grant", json!({ "rights": "read", "all": false }), 400, "give a key"),
+        ("roles/app/grant", json!({ "rights": "read", "monitor": true }), 400, "alone"),
         ("roles/app/revoke", json!({ "prefix": "a" }), 409, "no permission"),
     ] {
         let answer = post(&server, path, body);

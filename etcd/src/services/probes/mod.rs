@@ -145,5 +145,5 @@ async fn admit_scrape(worker: &Worker, caller: &mut Caller) -> Result<(), Error>
     }
     caller.identify(&worker.node, TokenCheck::BestEffort, Instant::now() + options.request_timeout).await?;
     caller.admit(&worker.shared.edge.rate_limits)?;
-    Ok(caller.check(&Need::Operator)?)
+    Ok(caller.check(&Need::Monitor)?)
 }

@@ -72,6 +72,10 @@ fn put_users(batch: &mut WriteBatch, before: &Users, after: &Users) {
         batch.put(key_layout::USERS_REVISION, key_layout::encode(&after.revision()));
         put_differences(batch, key_layout::USER, before.users(), after.users());
         put_differences(batch, key_layout::ROLE, before.roles(), after.roles());
+        let monitoring_roles = after.monitoring_roles();
+        if monitoring_roles != before.monitoring_roles() {
+            batch.put(key_layout::MONITORING_ROLES, key_layout::encode(&monitoring_roles));
+        }
     }
     match after.session_key() {
         key if key == before.session_key() => {}
@@ -191,7 +195,10 @@ fn load_tokens(db: &DB) -> Result<Tokens, StorageError> {
     let roles = load_all(db, key_layout::ROLE, "a role")?;
     let is_auth_enabled = db.get_pinned(key_layout::AUTH_ENABLED)?.is_some();
     let session_key = get(db, key_layout::SESSION_KEY, "the key of sessions")?;
+    let monitoring_roles =
+        get(db, key_layout::MONITORING_ROLES, "the roles that monitor")?.unwrap_or_default();
     let users = Users::new(revision, users, roles).with_auth_enabled(is_auth_enabled);
+    let users = users.with_monitoring_roles(monitoring_roles);
     Ok(tokens.with_users(users.with_session_key(session_key)))
 }
 

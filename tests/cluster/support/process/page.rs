@@ -243,10 +243,6 @@ fn script(setup: &str, steps: &[Step]) -> String {
     for Step { command, .. } in steps {
         if starts_node(command) {
             let name = command.split(' ').nth(2).unwrap();
-            if command.contains("vdbj_…") {
-                script += "until grep -q vdbj_ node0.log; do sleep 0.1; done\n";
-            }
-            let command = command.replace("vdbj_…", "\"$(grep -o 'vdbj_[^ ]*' node0.log)\"");
             // The shell opens the log of a background job in the child, which may run only after the first `grep`.
             writeln!(script, ": >>{name}.log\n{command} >>{name}.log 2>&1 &").unwrap();
             *starts.entry(name).or_insert(0) += 1;

@@ -145,9 +145,16 @@ async fn leases(db: &Cluster) -> Outcome {
 }
 
 async fn tokens(db: &Cluster) -> Outcome {
-    let grants = Grants { read: vec!["a".into()], write: vec![], operator: true, admin: false, join: false };
+    let grants = Grants {
+        read: vec!["a".into()],
+        write: vec![],
+        monitor: false,
+        operator: true,
+        admin: false,
+        join: false,
+    };
     assert!(grants.allow(&vaultdb_kv::Need::Operator));
-    let new = NewToken { name: "app".into(), grants: grants.clone(), ttl: None };
+    let new = NewToken { name: "app".into(), grants: grants.clone(), ttl: None, ..NewToken::default() };
     let CreatedToken { token, join_token } = db.create_token(&new).await?;
     assert_eq!((token.starts_with("vdb_"), join_token), (true, None::<String>));
     assert_eq!(db.tokens().await?, [TokenInfo { name: "app".into(), grants, expires_ms: None }]);
@@ -180,7 +187,7 @@ async fn one_node(address: &str, authority: &[u8], token: String) -> Outcome {
     }
     let _: vaultdb_kv::ClusterSecrets = client.cluster_secret(address).await?;
     let grants = Grants { join: true, ..Grants::default() };
-    let new = NewToken { name: "nodes".into(), grants, ttl: Some("1h".into()) };
+    let new = NewToken { name: "nodes".into(), grants, ttl: Some("1h".into()), ..NewToken::default() };
     assert!(client.create_token(address, &new).await?.join_token.is_some());
 
     let revision =

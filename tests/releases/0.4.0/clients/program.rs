@@ -95,7 +95,7 @@ async fn administration(db: &Cluster) -> Outcome {
     assert!(db.promote_member::<Value>("nobody").await.is_err());
     assert!(db.move_leader::<Value>(Some("nobody")).await.is_err());
     let grants = Grants { read: vec!["new/".into()], ..Grants::default() };
-    let order = NewToken { name: "certified".into(), grants, ttl: None };
+    let order = NewToken { name: "certified".into(), grants, ttl: None, ..NewToken::default() };
     let CertifiedToken { created: _, certificate, .. } = db.create_certified_token(&order).await?;
     let ClientCertificate { ca, cert, key } = certificate;
     tls::trust_authority_as(ca.as_bytes(), cert.as_bytes(), key.as_bytes())?;

@@ -75,7 +75,10 @@ async fn roles(users: Users) -> Outcome {
         }
         let permission = Permission { rights, scope: scope.clone() };
         users.grant_permission("app", &permission).await?;
-        assert_eq!(users.role("app").await?, RoleInfo { name: "app".into(), permissions: vec![permission] });
+        assert_eq!(
+            users.role("app").await?,
+            RoleInfo { name: "app".into(), permissions: vec![permission], monitor: false }
+        );
         users.revoke_permission("app", &scope).await?;
     }
     users.remove_role("app").await?;

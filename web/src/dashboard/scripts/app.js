@@ -36,7 +36,7 @@
     } else if (status === 403) {
       allowed = ['keys', 'usage'];
       access.accept();
-      const lack = access.isUser() ? 'This user lacks the role root' : 'This token lacks the grant operator';
+      const lack = `This ${access.isUser() ? 'user' : 'token'} lacks the grant monitor`;
       summary.showVerdict({ state: 'waiting', isMinor: true, title: 'Keys only', advice: `${lack}, which the cluster view needs.` });
     } else {
       allowed = VIEWS.filter((name) => name !== 'users' || access.isSignedIn());

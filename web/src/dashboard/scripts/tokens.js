@@ -22,10 +22,10 @@ const tokens = (() => {
     });
   }
 
-  function grantsOf({ read, write, operator, admin, join }) {
+  function grantsOf({ read, write, monitor, operator, admin, join }) {
     if (admin) return 'everything';
-    const keys = (verb, prefixes) => prefixes.map((prefix) => `${verb} ${prefix ? `${prefix}*` : 'all keys'}`);
-    return [...keys('read', read), ...keys('write', write), operator && 'operator', join && 'join'].filter(Boolean).join(', ');
+    const keys = (verb, prefixes) => prefixes.map((prefix) => `${verb} ${prefix ? `the prefix ${prefix}` : 'all keys'}`);
+    return [...keys('read', read), ...keys('write', write), monitor && 'monitor', operator && 'operator', join && 'join'].filter(Boolean).join(', ');
   }
 
   function expiryOf({ expires_ms: time }) {

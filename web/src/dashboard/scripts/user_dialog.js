@@ -2,6 +2,15 @@
 //
 // Invariant: a password stays in the page only while the dialog is open.
 const userDialog = (() => {
+  // Each kind of permission needs these further fields.
+  const FIELDS_OF_KIND = {
+    prefix: ['rights', 'key', 'literal'],
+    key: ['rights', 'key', 'literal'],
+    start: ['rights', 'key', 'end', 'literal'],
+    all: ['rights'],
+    monitor: [],
+  };
+
   const dialog = $('account');
   const form = dialog.querySelector('form');
 
@@ -14,12 +23,12 @@ const userDialog = (() => {
   // Fields that are disabled are neither checked nor sent.
   function showFields() {
     const { fields = [] } = change;
-    const shown = fields.includes('kind') && form.elements.kind.value === 'start' ? [...fields, 'end'] : fields;
+    const shown = fields.includes('kind') ? [...fields, ...FIELDS_OF_KIND[form.elements.kind.value]] : fields;
     for (const label of form.querySelectorAll('label')) {
       label.hidden = !shown.includes(label.control.name);
       label.control.disabled = label.hidden;
     }
-    setText($('account-key'), { prefix: 'Prefix (empty for all keys)', key: 'Key', start: 'First key' }[form.elements.kind.value]);
+    setText($('account-key'), { prefix: 'Prefix', start: 'First key' }[form.elements.kind.value] ?? 'Key');
   }
 
   // `request` turns the values of the `fields` into a method, a path and a body. `done` turns them into the sentence that

@@ -13,10 +13,13 @@ const users = (() => {
   function describe(permission) {
     const [key, prefix, start, end] = ['key', 'prefix', 'start', 'end']
       .map((name) => (name in permission || `${name}_base64` in permission ? bytes.toName(keyApi.field(permission, name)) : null));
+    if (permission.all) return 'all keys';
     if (key !== null) return `the key ${key}`;
-    if (prefix !== null) return prefix ? `${prefix}*` : 'all keys';
+    if (prefix !== null) return prefix ? `the prefix ${prefix}` : 'all keys';
     return end === null ? `from ${start} on` : `from ${start} to before ${end}`;
   }
+
+  const allowance = (permission) => (permission.monitor ? 'read metrics and the cluster view' : `${RIGHTS[permission.rights]} ${describe(permission)}`);
 
   function ask(kind, change) {
     const onEnd = async (sentence) => {
@@ -68,22 +71,24 @@ const users = (() => {
     done: () => `${name} no longer has the role ${role}.`,
   });
 
-  function permissionOf({ rights, kind, key, end }) {
+  function permissionOf({ rights, kind, key, end, literal }) {
+    if (kind === 'monitor') return { monitor: true };
+    if (kind === 'all') return { rights, all: true };
     const encode = (name) => btoa(bytes.fromName(name));
-    return { rights, [`${kind}_base64`]: encode(key), ...(end ? { end_base64: encode(end) } : {}) };
+    return { rights, literal: Boolean(literal), [`${kind}_base64`]: encode(key), ...(end ? { end_base64: encode(end) } : {}) };
   }
 
   const grantPermission = (name) => ask('role', {
-    title: `Grant a permission to ${name}`, label: 'Grant', fields: ['rights', 'kind', 'key'],
+    title: `Grant a permission to ${name}`, label: 'Grant', fields: ['kind'],
     hint: 'It replaces the permission for the same keys. Writing does not include reading.',
     request: (entered) => ['POST', `${pathOf('role', name)}/grant`, permissionOf(entered)],
-    done: (entered) => `${name} may ${RIGHTS[entered.rights]} ${describe(permissionOf(entered))}.`,
+    done: (entered) => `${name} may ${allowance(permissionOf(entered))}.`,
   });
 
   const revokePermission = (name, { rights, ...scope }) => ask('role', {
-    title: `Revoke this permission from ${name}?`, label: 'Revoke', hint: `With it, the role may ${RIGHTS[rights]} ${describe(scope)}.`,
+    title: `Revoke this permission from ${name}?`, label: 'Revoke', hint: `With it, the role may ${allowance({ rights, ...scope })}.`,
     request: () => ['POST', `${pathOf('role', name)}/revoke`, scope],
-    done: () => `${name} has lost its permission for ${describe(scope)}.`,
+    done: () => `${name} has lost its permission to ${allowance({ rights, ...scope })}.`,
   });
 
   // `controls` gives the label, the spoken name and the action of each button of a row. `grants` gives the text, the identity and
@@ -100,6 +105,8 @@ const users = (() => {
     setText($(`${kind}-count`), format.plural(items.length, kind));
   }
 
+  const permissionsOf = ({ permissions, monitor }) => (monitor ? [...permissions, { monitor }] : permissions);
+
   function show(allUsers, allRoles) {
     roleNames = allRoles.map(({ name }) => name);
     showRows('user', allUsers, (name) => [
@@ -111,8 +118,8 @@ const users = (() => {
     showRows('role', allRoles, (name) => [
       ['Grant …', `Grant a permission to ${name}`, grantPermission],
       ['Remove …', `Remove the role ${name}`, () => remove('role', name)],
-    ], ({ name, permissions }) => permissions.map((each) => [`${RIGHTS[each.rights]} ${describe(each)}`, JSON.stringify(each), () => revokePermission(name, each)]),
-    ({ name, permissions }) => (name === ROOT ? 'allows everything' : permissions.length ? '' : 'no permissions'));
+    ], (role) => permissionsOf(role).map((each) => [allowance(each), JSON.stringify(each), () => revokePermission(role.name, each)]),
+    (role) => (role.name === ROOT ? 'allows everything' : permissionsOf(role).length ? '' : 'no permissions'));
   }
 
   async function readAll(kind) {
