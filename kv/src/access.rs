@@ -188,15 +188,6 @@ impl fmt::Display for Need<'_> {
     }
 }
 
-/// Returns a warning if a prefix contains a `*`, which is probably a mistake.
-pub fn pattern_warning(prefix: &str) -> Option<String> {
-    let meant = prefix.split_once('*')?.0.escape_debug();
-    let prefix = prefix.escape_debug();
-    Some(format!(
-        "\"{prefix}\" is a prefix, not a pattern, so its * matches only a *; \"{meant}\" covers all keys with that prefix"
-    ))
-}
-
 /// The words with which a command or a request says that it means a doubtful grant.
 #[derive(Debug, Clone, Copy)]
 pub struct GrantWords {
