@@ -318,7 +318,8 @@ def freeze_node(binary: Path, target: Path) -> None:
         fill(cluster)
         operator = cluster.call("POST", "/v1/tokens", {"name": "backups", "operator": True})["token"]
         found = contents(cluster)
-        for name, flags in [("node.backup", []), ("node.sealed.backup", ["--token", operator]), ("node.db", ["--format", "etcd"])]:
+        backups = {"node.backup": [], "node.sealed.backup": ["--token", operator], "node.db": ["--format", "etcd", "--insecure"]}
+        for name, flags in backups.items():
             cluster.run("backup", "save", str(target / name), "--from", f"{HOST}:{HTTP_PORT}", *flags)
         cluster.stop(0, signal.SIGKILL)
         save(cluster, 1, found, target / "node")

@@ -31,6 +31,7 @@ RELEASES = ROOT / "tests/releases"
 EXCEPTIONS = RELEASES / "exceptions.txt"
 # The exception for a command that was refused, and would now run a node without end.
 SKIPPED = words("skipped")
+WITHDRAWN = "!"
 # A fact is recorded only if it held in each run.
 RUNS = 2
 # Sessions mostly wait.
@@ -97,11 +98,16 @@ def uncovered(description: Any, steps: list[str]) -> Iterator[str]:
                     yield f"{parameter['name']} of {method.upper()} {path}"
 
 
+def amended(recorded: set[Fact], exception: set[Fact]) -> set[Fact]:
+    """Returns the facts that must hold. An exception either withdraws single facts, which it marks, or replaces them all."""
+    withdrawn = {(group, word.removeprefix(WITHDRAWN)) for group, word in exception if word.startswith(WITHDRAWN)}
+    return recorded - withdrawn if withdrawn else exception or recorded
+
+
 class Replay:
     def __init__(self, binary: Path) -> None:
         self.binary = binary
         self.failures: list[str] = []
-        # The facts that replace the recorded ones, by step.
         self.excused: dict[str, set[Fact]] = dict(parse(EXCEPTIONS.read_text().splitlines()))
         self.unused = set(self.excused)
 
@@ -121,7 +127,7 @@ class Replay:
     def _steps(self, session: Session, file: Path) -> None:
         for step, recorded in parse(file.read_text().splitlines()):
             place = f"{file.relative_to(ROOT)}: {step}"
-            expected = self.excused.get(step, recorded)
+            expected = amended(recorded, self.excused.get(step, set()))
             if expected == SKIPPED:
                 self.unused.discard(step)
                 continue
