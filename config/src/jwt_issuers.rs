@@ -40,21 +40,6 @@ pub(crate) fn parse_others(entries: &[String]) -> Result<Vec<JwtIssuer>, String>
     Ok(issuers)
 }
 
-/// Refuses two issuers with the same name and audience. Only their keys could tell their tokens apart, so a damaged file would give
-/// one issuer's tokens to the other.
-pub(crate) fn check_distinct(issuers: &[JwtIssuer]) -> Result<(), String> {
-    for (index, issuer) in issuers.iter().enumerate() {
-        let rivals = issuers[..index].iter().filter(|earlier| earlier.audience == issuer.audience);
-        if let Some(name) = rivals.flat_map(|rival| &rival.names).find(|name| issuer.names.contains(name)) {
-            let audience = &issuer.audience;
-            return Err(format!(
-                "two issuers have the name \"{name}\" and the audience \"{audience}\": give each its own audience"
-            ));
-        }
-    }
-    Ok(())
-}
-
 fn parse(entry: &str) -> Result<JwtIssuer, String> {
     let fields: Vec<_> = entry.split(',').map(parse_field).collect::<Result<_, _>>()?;
     let all = |wanted: &str| -> Vec<String> {
@@ -104,19 +89,6 @@ mod tests {
             user_claim: "sub".into(),
         };
         assert_eq!(parse(&format!("{EAST}, issuer=new")), Ok(expected));
-    }
-
-    #[test]
-    fn issuers_differ_in_their_names_or_their_audience() {
-        for (fields, is_distinct) in [
-            ("issuer=https://a?b=c,audience=west", true),
-            ("issuer=west,audience=db", true),
-            ("issuer=west,issuer=https://a?b=c,audience=db", false),
-        ] {
-            let issuers =
-                parse_others(&[EAST.into(), format!("label=west,keys=/w,{fields}")]).expect("valid");
-            assert_eq!(check_distinct(&issuers).is_ok(), is_distinct, "{fields}");
-        }
     }
 
     #[test]

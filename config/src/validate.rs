@@ -3,8 +3,7 @@
 use vaultdb_kv::member::is_loopback;
 
 use crate::error::{ConfigError, Location, Locations};
-use crate::jwt_issuers::check_distinct;
-use crate::schema::{jwt_issuers, Config};
+use crate::schema::Config;
 
 /// The shortest election timeout must span this many heartbeats, so that a few lost ones do not start an election.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
@@ -134,9 +133,6 @@ fn check_security(config: &Config, locations: &Locations) -> Result<(), ConfigEr
     let are_together = has_issuer == has_keys && config.jwt_audience.is_some() == has_keys;
     let reason = "jwt_keys, jwt_issuer and jwt_audience must be set together".into();
     check(locations, are_together, &["jwt_keys", "jwt_issuer", "jwt_audience"], reason)?;
-    if let Err(reason) = check_distinct(&jwt_issuers(config)) {
-        return check(locations, false, &["jwt_other_issuers"], reason);
-    }
 
     let ca = config.tls_ca.is_some();
     let cert = config.tls_cert.is_some();

@@ -18,6 +18,8 @@ use crate::failure::Failure;
 const NAMED_NEIGHBORS_MAX: usize = 3;
 /// The search for neighbors in a backup reads this many names, as one page of a listing does.
 const EXAMINED_NAMES_MAX: usize = 1_000;
+/// Folders end with the first of these. In a name that has the second, they may also end with that.
+const FOLDER_SEPARATORS: [&str; 2] = ["/", ":"];
 const NO_WILDCARD: &str =
     "* is no wildcard: a prefix is plain text, and covers all keys that begin with it, as in app/";
 
@@ -39,6 +41,14 @@ impl PrefixArgs {
             (Some(prefix), None | Some(None)) | (None, Some(Some(prefix))) => Ok(Some(prefix.as_bytes())),
             (None, Some(None)) => Err(Failure::usage("flag --prefix: it needs a value")),
             (Some(_), Some(Some(_))) => Err(Failure::usage("give only one prefix")),
+        }
+    }
+
+    /// Like [`PrefixArgs::given`], but refuses an empty argument, which may come from an unset variable.
+    pub fn not_empty(&self) -> Result<Option<&[u8]>, Failure> {
+        match self.given()? {
+            Some([]) => Err(Failure::usage("the prefix is empty: for all keys, leave it out")),
+            given => Ok(given),
         }
     }
 
@@ -79,13 +89,14 @@ pub fn empty_prefix() -> Failure {
 
 /// Returns a warning if a prefix covers more than the folder of its name. `items` are its keys, or its folders.
 pub fn neighbors_warning(prefix: &[u8], items: &[Item]) -> Option<String> {
-    if !lacks_separator(prefix) {
-        return None;
-    }
-    let folder = [prefix, b"/"].concat();
-    let mut names: BTreeSet<_> = items.iter().map(|item| first_level(prefix, &item.key)).collect();
+    missing_separators(prefix).find_map(|separator| neighbors_by(separator, prefix, items))
+}
+
+fn neighbors_by(separator: &str, prefix: &[u8], items: &[Item]) -> Option<String> {
+    let folder = [prefix, separator.as_bytes()].concat();
+    let mut names: BTreeSet<_> = items.iter().map(|item| first_level(separator, prefix, &item.key)).collect();
     // Where there are no folders, as with `user1` and `user2`, a plain prefix is what was meant.
-    let has_folders = names.iter().any(|name| name.ends_with(b"/"));
+    let has_folders = names.iter().any(|name| name.ends_with(separator.as_bytes()));
     names.retain(|name| *name != prefix && *name != folder);
     let mut shown: Vec<_> = names.iter().take(NAMED_NEIGHBORS_MAX).map(|name| show_key(name)).collect();
     shown.extend((names.len() > NAMED_NEIGHBORS_MAX).then(|| "and more".to_owned()));
@@ -104,15 +115,20 @@ pub fn neighbors_among(
     prefix: &[u8],
     items: impl Iterator<Item = Result<Item, Failure>>,
 ) -> Result<Option<String>, Failure> {
-    if !lacks_separator(prefix) {
+    let separators = Vec::from_iter(missing_separators(prefix));
+    if separators.is_empty() {
         return Ok(None);
     }
     let mut names: Vec<Item> = Vec::new();
     for item in items {
-        let name = item_named(first_level(prefix, &item?.key).to_vec());
+        let key = item?.key;
+        let levels = separators.iter().map(|separator| first_level(separator, prefix, &key));
+        let level = levels.min_by_key(|level| level.len()).expect("there is a separator");
+        let is_folder = separators.iter().any(|separator| level.ends_with(separator.as_bytes()));
+        let name = item_named(level.to_vec());
         let is_new = names.last() != Some(&name);
         // A folder counts also behind many single keys, because it is what raises the doubt.
-        if is_new && (names.len() < EXAMINED_NAMES_MAX || name.key.ends_with(b"/")) {
+        if is_new && (names.len() < EXAMINED_NAMES_MAX || is_folder) {
             names.push(name);
         }
         if names.len() > EXAMINED_NAMES_MAX {
@@ -124,21 +140,31 @@ pub fn neighbors_among(
 
 /// Like [`neighbors_warning`], for the first folders in the cluster. A caller who may only write gets no warning.
 pub async fn find_neighbors(cluster: &Cluster, prefix: &[u8]) -> Result<Option<String>, RequestError> {
-    if !lacks_separator(prefix) {
-        return Ok(None);
+    for separator in missing_separators(prefix) {
+        let Some(mut listing) = unless_refused(cluster.list_folder(prefix, separator).await)? else { break };
+        let mut names = listing.next_page().await?.unwrap_or_default();
+        // The folder itself may come after the first page.
+        let folder = [prefix, separator.as_bytes()].concat();
+        if has_keys(cluster, &folder).await? {
+            names.push(item_named(folder));
+        }
+        if let Some(warning) = neighbors_by(separator, prefix, &names) {
+            return Ok(Some(warning));
+        }
     }
-    let Some(mut listing) = unless_refused(cluster.list_folder(prefix, "/").await)? else { return Ok(None) };
-    let mut names = listing.next_page().await?.unwrap_or_default();
-    // The folder itself may come after the first page.
-    let folder = [prefix, b"/"].concat();
-    if has_keys(cluster, &folder).await? {
-        names.push(item_named(folder));
-    }
-    Ok(neighbors_warning(prefix, &names))
+    Ok(None)
+}
+
+/// Like [`doubt_read_prefix`], for a command that changes the keys.
+pub async fn doubt_changed_prefix(
+    states: &[&Cluster],
+    prefix: &[u8],
+) -> Result<Option<String>, RequestError> {
+    Ok(doubt_read_prefix(states, prefix).await?.or_else(|| root_warning(prefix)))
 }
 
 /// Returns a warning if a prefix is probably not the one that was meant. `states` are the states of the keys that the command touches.
-pub async fn find_doubt(states: &[&Cluster], prefix: &[u8]) -> Result<Option<String>, RequestError> {
+pub async fn doubt_read_prefix(states: &[&Cluster], prefix: &[u8]) -> Result<Option<String>, RequestError> {
     let mut is_pattern = prefix.contains(&b'*');
     for state in states {
         if let Some(warning) = find_neighbors(state, prefix).await? {
@@ -146,7 +172,7 @@ pub async fn find_doubt(states: &[&Cluster], prefix: &[u8]) -> Result<Option<Str
         }
         is_pattern = is_pattern && !has_keys(state, prefix).await?;
     }
-    Ok(is_pattern.then(|| NO_WILDCARD.to_owned()).or_else(|| root_warning(prefix)))
+    Ok(is_pattern.then(|| NO_WILDCARD.to_owned()))
 }
 
 /// Returns a warning for what is left of `"$FOLDER/"` if the variable is unset. In many clusters, all keys begin with it.
@@ -160,23 +186,22 @@ pub async fn has_keys(cluster: &Cluster, prefix: &[u8]) -> Result<bool, RequestE
 }
 
 /// The command itself reports a refusal that is also one of its own request.
-fn unless_refused<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
+pub fn unless_refused<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
     match result {
         Err(error) if error.code().is_some() && !is_outage(&error) => Ok(None),
         result => result.map(Some),
     }
 }
 
-/// Prints the warnings. If there are any, the command needs `--yes`, or a yes on a terminal.
-pub fn warn_and_ask(warnings: impl IntoIterator<Item = String>, yes: bool) -> Result<(), Failure> {
-    let count = warnings.into_iter().inspect(|warning| remark(warning)).count();
-    match yes || count == 0 {
-        true => Ok(()),
-        false if can_ask() => confirm_unless(false, "go on"),
-        false => Err(Failure::Other(
-            "nothing was done, because this looks like a mistake: to go on anyway, add --yes".into(),
-        )),
+/// If there are any warnings, the command needs a yes on a terminal, unless it `may_go_on`.
+pub fn warn_and_ask(warnings: impl IntoIterator<Item = String>, may_go_on: bool) -> Result<(), Failure> {
+    let warnings = Vec::from_iter(warnings);
+    if !warnings.is_empty() && !may_go_on && !can_ask() {
+        let causes = warnings.join("; ");
+        return Err(Failure::Other(format!("{causes}\nnothing was done: to go on anyway, add --yes")));
     }
+    warnings.iter().for_each(|warning| remark(warning));
+    confirm_unless(may_go_on || warnings.is_empty(), "go on")
 }
 
 /// Prints a hint if a prefix that has matched nothing looks like a pattern.
@@ -202,14 +227,17 @@ fn item_named(key: Vec<u8>) -> Item {
     Item { key: key.into(), value: None, revision: 0, lease: None }
 }
 
-fn lacks_separator(prefix: &[u8]) -> bool {
-    prefix.last().is_some_and(|last| !last.is_ascii_punctuation())
+/// Returns the separators that could follow a prefix that ends within a name. `tenant-` does, because `tenant-$ID` may lack its variable.
+fn missing_separators(prefix: &[u8]) -> impl Iterator<Item = &'static str> {
+    let ends_in_name = prefix.last().is_some_and(|last| !last.is_ascii_punctuation() || b"-_".contains(last));
+    let count = if ends_in_name { 1 + usize::from(prefix.contains(&b':')) } else { 0 };
+    FOLDER_SEPARATORS.into_iter().take(count)
 }
 
-/// The key up to its first `/` after the prefix.
-fn first_level<'k>(prefix: &[u8], key: &'k [u8]) -> &'k [u8] {
-    let slash = key.iter().skip(prefix.len()).position(|byte| *byte == b'/');
-    slash.map_or(key, |at| &key[..=prefix.len() + at])
+/// The key up to its first separator after the prefix.
+fn first_level<'k>(separator: &str, prefix: &[u8], key: &'k [u8]) -> &'k [u8] {
+    let end = key.iter().skip(prefix.len()).position(|byte| separator.as_bytes() == [*byte]);
+    end.map_or(key, |at| &key[..=prefix.len() + at])
 }
 
 #[cfg(test)]
@@ -225,13 +253,17 @@ mod tests {
         for (prefix, keys) in [
             ("shop", "shop shop/a shop/b/c"),
             ("user", "user1 user2"),
-            ("a-", "a-b/c a-d/e"),
+            ("A_", "A_B A_C"),
+            ("a:", "a:b/c a:d/e"),
+            ("a:1", "a:1:b a:1:c"),
             ("", "a/b c/d"),
         ] {
             assert_eq!(warning(prefix, keys), None, "{prefix}");
         }
         let expected = "the prefix shop also covers shop-admin/, shops: for the folder alone, give shop/";
         assert_eq!(warning("shop", "shop-admin/a/b shop-admin/c shop/a shops").as_deref(), Some(expected));
+        assert!(warning("a-", "a-1/x a-2/x").is_some_and(|text| text.contains("a-1/, a-2/")));
+        assert!(warning("a:1", "a:1:x a:10:x").is_some_and(|text| text.ends_with("give a:1:")));
         assert!(warning("a", "a1/x a2/x a3/x a4/x").is_some_and(|text| text.contains("a3/, and more")));
     }
 

@@ -38,7 +38,7 @@ async def copy(nodes: Nodes, path: str, skip_leased: bool) -> int:
     if missing:
         raise Error(f"{done}, because another client has moved or deleted {missing}: check the target before you use it", "conflict")
     if leased and not skip_leased:
-        raise Error(f"{done}, because {leased} with a lease stay where they are: to accept that, pass skip_leased=True", "conflict")
+        raise Error(f"{done}, because keys with a lease stay where they are: to accept that, pass skip_leased=True", "conflict")
     return keys
 
 

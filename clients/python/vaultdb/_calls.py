@@ -97,7 +97,7 @@ class Calls(BaseClient):
         return bool(answer.json()["deleted"])
 
     async def delete_prefix(self, prefix: str | bytes) -> int:
-        """Deletes all keys that begin with `prefix` in one write, and returns their number. An empty prefix is refused."""
+        """Deletes all keys that begin with `prefix` in one write, and returns their number. For all keys, use `delete_all`."""
         answer = await self._nodes.request(Request("DELETE", with_query("/v1/kv", prefix=to_bytes(prefix)), write_headers()))
         return int(answer.json()["deleted"])
 

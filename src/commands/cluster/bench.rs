@@ -9,7 +9,7 @@ use vaultdb_bench::{Access, Ack, KeySpace, Operation, Output, Plan};
 use vaultdb_kv::units::{parse_duration, parse_size};
 use vaultdb_kv::Consistency;
 
-use crate::commands::client_args::{complete, ClientArgs};
+use crate::commands::client_args::{endpoints, ClientArgs};
 use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
@@ -33,8 +33,8 @@ pub struct BenchArgs {
     /// What each request does: put and get one key, mixed does either, batch writes --pairs keys, incr adds 1 to a counter
     #[arg(value_enum, default_value = "put")]
     operation: OperationName,
-    /// HTTP addresses of nodes; connections are spread over them in turn; :11000 means localhost
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',', default_value = ":11000")]
+    /// HTTP addresses of nodes; connections are spread over them in turn [default: VAULTDB_ENDPOINTS, or localhost:11000]
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]")]
     endpoints: Vec<String>,
     /// Numbers of connections, one run each; in an open loop also the most requests in flight
     #[arg(long, value_name = "N[,N...]", value_delimiter = ',', default_value = "1,64,256")]
@@ -121,6 +121,8 @@ impl BenchArgs {
     /// One sentence that names the flag.
     pub fn plan(self, env: &[(OsString, OsString)]) -> Result<Bench, String> {
         let credentials = self.client.credentials(env)?;
+        let given = (!self.endpoints.is_empty()).then(|| self.endpoints.join(","));
+        let endpoints = endpoints("flag --endpoints", given.as_deref(), env, &credentials)?;
         let token = credentials.bearer.map(|bearer| bearer());
         let operation = match self.operation {
             OperationName::Put => Operation::Put,
@@ -131,7 +133,7 @@ impl BenchArgs {
         };
         let plan = Plan {
             operation,
-            endpoints: self.endpoints.iter().map(|endpoint| complete(endpoint)).collect(),
+            endpoints,
             connections: self.connections,
             rate_per_s: self.rate,
             keys: KeySpace { count: self.keys, seed: self.seed, zipf_theta: self.zipf },

@@ -7,7 +7,7 @@ use vaultdb_kv::units::{parse_size, show_size};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::show_key;
-use crate::commands::prefix::{find_doubt, warn_and_ask, PrefixOrAll};
+use crate::commands::prefix::{doubt_changed_prefix, warn_and_ask, PrefixOrAll};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -56,7 +56,9 @@ impl QuotaArgs {
             Action::Set { prefix, bytes, keys, yes } => {
                 let (prefix, quota) = (as_text(&prefix)?, Quota { bytes_max: bytes, keys_max: keys });
                 warn_and_ask(
-                    find_doubt(&[cluster], prefix.as_bytes()).await.map_err(WriteError::NotApplied)?,
+                    doubt_changed_prefix(&[cluster], prefix.as_bytes())
+                        .await
+                        .map_err(WriteError::NotApplied)?,
                     yes,
                 )?;
                 let changed = match prefix {

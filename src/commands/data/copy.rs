@@ -10,7 +10,7 @@ use vaultdb_kv::Key;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
 use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
-use crate::commands::prefix::{find_doubt, warn_and_ask};
+use crate::commands::prefix::{doubt_changed_prefix, root_warning, warn_and_ask};
 use crate::commands::progress;
 use crate::failure::Failure;
 
@@ -98,11 +98,12 @@ impl CopyArgs {
     ) -> Result<Copying, Failure> {
         let copying = begun.map_err(|error| self.explain(WriteError::NotApplied(error)))?;
         let source = self.source.as_bytes();
-        if self.prefix && !self.skip_leased && !self.dry_run {
+        if self.prefix && !self.skip_leased {
             self.refuse_leased(cluster).await?;
         }
-        let doubt = if self.prefix { find_doubt(&[cluster], source).await } else { Ok(None) };
-        let odd_name = name_warning(source, self.target.as_bytes(), self.prefix);
+        let doubt = if self.prefix { doubt_changed_prefix(&[cluster], source).await } else { Ok(None) };
+        let target = self.target.as_bytes();
+        let odd_name = name_warning(source, target, self.prefix).or_else(|| root_warning(target));
         warn_and_ask(
             doubt.map_err(WriteError::NotApplied)?.into_iter().chain(odd_name),
             self.yes || self.dry_run,

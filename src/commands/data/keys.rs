@@ -21,7 +21,9 @@ use crate::commands::output::{
     count_keys, for_stdout, is_terminal, print, remark, shell_word, show_key, to_json, Output,
 };
 use crate::commands::pages::Paged;
-use crate::commands::prefix::{empty_prefix, find_doubt, has_keys, meant_prefix, prefix_hint, warn_and_ask};
+use crate::commands::prefix::{
+    doubt_changed_prefix, empty_prefix, has_keys, meant_prefix, prefix_hint, unless_refused, warn_and_ask,
+};
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
 use crate::input_file::take_stdin;
@@ -162,7 +164,11 @@ impl PutArgs {
             || Failure::usage("the value is missing: give one, or - to read it from standard input");
         let given = self.value.ok_or_else(missing)?;
         refuse_file_name(&self.key, &given)?;
-        let value = if given == "-" { read_value()? } else { given.into_vec() };
+        let is_piped = given == "-";
+        let value = if is_piped { read_value()? } else { given.into_vec() };
+        if is_piped && value.is_empty() {
+            refuse_emptying(cluster, &self.key).await?;
+        }
         let condition = match self.if_revision {
             Some(revision) => Condition::Revision(revision),
             None if self.if_absent => Condition::Absent,
@@ -176,6 +182,18 @@ impl PutArgs {
         let revision = cluster.put_if(self.key.as_bytes(), value, condition).await?;
         self.cluster.output.print(&format!("stored at revision {revision}"), &json!({ "revision": revision }))
     }
+}
+
+/// An empty input is what a program leaves that has failed, so it does not replace a value.
+async fn refuse_emptying(cluster: &Cluster, key: &Key) -> Result<(), Failure> {
+    let found = unless_refused(cluster.get(key.as_bytes()).await).map_err(WriteError::NotApplied)?;
+    if found.flatten().is_none_or(|found| found.value.is_empty()) {
+        return Ok(());
+    }
+    let key = shell_word(key.as_bytes());
+    Err(Failure::Other(format!(
+        "not applied: standard input is empty; to empty the value, run `vaultdb put {key} ''`"
+    )))
 }
 
 /// curl and Consul read the value `@NAME` from a file. So it is ambiguous if that file exists.
@@ -228,7 +246,10 @@ impl DelArgs {
     }
 
     async fn delete_many(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
-        warn_and_ask(find_doubt(&[cluster], prefix).await.map_err(WriteError::NotApplied)?, self.yes)?;
+        warn_and_ask(
+            doubt_changed_prefix(&[cluster], prefix).await.map_err(WriteError::NotApplied)?,
+            self.yes,
+        )?;
         if self.in_batches {
             return delete_in_batches(cluster, prefix, self.cluster.output).await;
         }

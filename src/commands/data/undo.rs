@@ -24,7 +24,7 @@ use crate::commands::output::{
 };
 use crate::commands::pages::{Paged, Pages};
 use crate::commands::prefix::{
-    find_doubt, find_neighbors, neighbors_among, root_warning, warn_and_ask, PrefixOrAll,
+    doubt_changed_prefix, find_neighbors, neighbors_among, root_warning, warn_and_ask, PrefixOrAll,
 };
 use crate::commands::saved::{
     is_skipped, parse_origin, parse_target, ArchiveArgs, Origin, SavedState, SavedUndo, SortedKeys,
@@ -109,11 +109,12 @@ impl UndoArgs {
     async fn undo_prefix(&self, cluster: &Cluster, to: Moment, from: Option<Moment>) -> Result<(), Failure> {
         let prefix = self.prefix.get()?;
         let (back, times) = self.resolve(cluster, prefix, to, from).await?;
-        self.check_doubts(find_doubt(&[cluster, &cluster.at(back.to)], prefix).await?)?;
+        self.check_doubts(doubt_changed_prefix(&[cluster, &cluster.at(back.to)], prefix).await?)?;
+        let plan = cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to)));
         if self.shows_plan() {
-            let plan =
-                cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to))).await?;
-            self.show_plan(plan, back, times).await?;
+            self.show_plan(plan.await?, back, times).await?;
+        } else if !self.skip_leased {
+            refuse_leased(plan.await?).await?;
         }
         if self.dry_run {
             return Ok(());
@@ -391,6 +392,14 @@ impl UndoArgs {
         let switch = if *backup_machine_credentials { " --backup-machine-credentials" } else { "" };
         Ok(format!("vaultdb undo {}{}{switch}", self.key_flags()?, String::from_iter(words)))
     }
+}
+
+/// The node would find a key with a lease only after it has undone others.
+async fn refuse_leased(mut plan: Diff) -> Result<(), Failure> {
+    while let Some(changes) = plan.next_page().await? {
+        changes.iter().try_for_each(|change| is_skipped(change, false).map(drop))?;
+    }
+    Ok(())
 }
 
 fn unfinished(failure: &Failure, total: &UndoReport, again: &str, keeping_flag: &str) -> Failure {

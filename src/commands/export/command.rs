@@ -13,7 +13,7 @@ use super::format::{Format, Writer};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{for_stdout, remark, show_key};
 use crate::commands::pages::{Paged, Pages};
-use crate::commands::prefix::{find_neighbors, neighbors_among, warn_and_ask, PrefixArgs};
+use crate::commands::prefix::{doubt_read_prefix, neighbors_among, warn_and_ask, PrefixArgs};
 use crate::commands::progress;
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
@@ -28,7 +28,7 @@ pub struct ExportArgs {
     /// Write the keys without the prefix
     #[arg(long)]
     strip_prefix: bool,
-    /// Go on although the prefix covers several folders
+    /// Go on although the prefix looks like a mistake
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -39,7 +39,8 @@ pub struct ExportArgs {
 
 impl ExportArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let prefix = if self.strip_prefix { self.prefix.required()? } else { self.prefix.or_all()? };
+        let given = self.prefix.not_empty()?;
+        let prefix = if self.strip_prefix { self.prefix.required()? } else { given.unwrap_or_default() };
         // `Stdout` would split each write at its last line break.
         let mut out = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(cannot_write)?);
         let mut writer = Writer::new(self.format);
@@ -69,7 +70,7 @@ impl ExportArgs {
             warn_and_ask(neighbors_among(prefix, saved.items()?)?, self.yes)?;
             return self.write_pages(Paged(saved.items()?), prefix, out, writer).await;
         }
-        warn_and_ask(find_neighbors(cluster, prefix).await?, self.yes)?;
+        warn_and_ask(doubt_read_prefix(&[cluster], prefix).await?, self.yes)?;
         self.write_pages(cluster.list(prefix).await?, prefix, out, writer).await
     }
 

@@ -22,7 +22,7 @@ use super::update::Update;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, remark, shell_word, show_key};
-use crate::commands::prefix::warn_and_ask;
+use crate::commands::prefix::{doubt_changed_prefix, warn_and_ask};
 use crate::commands::progress;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, locate, take_stdin};
@@ -52,7 +52,7 @@ pub struct ImportArgs {
     /// With --prune: delete all keys of the cluster that the input lacks
     #[arg(long, requires = "prune", conflicts_with = "add_prefix")]
     all: bool,
-    /// With --prune: go on although the prefix lacks a separator, or the input looks like an error response
+    /// With --prune: go on although the prefix or the input looks like a mistake
     #[arg(long, requires = "prune")]
     yes: bool,
     /// Show the format and mark each change with +, ~ or -; write nothing
@@ -116,8 +116,11 @@ impl ImportArgs {
         if self.dry_run {
             return update.dry_run(cluster).await?.print(format, leased, output);
         }
-        warn_and_ask(pruned_prefix.and_then(doubt_of_prefix), self.yes)?;
-        warn_and_ask(update.doubt_of_error_response(self.added_prefix()), self.yes)?;
+        if let Some(prefix) = pruned_prefix {
+            let odd_prefix =
+                doubt_changed_prefix(&[cluster], prefix).await?.or_else(|| missing_slash(prefix));
+            warn_and_ask(odd_prefix.into_iter().chain(update.doubt_of_input(self.added_prefix())), self.yes)?;
+        }
         let equal = update.drop_equal(cluster).await?;
         update.write(cluster).await?;
         let (imported, deleted) = (update.records.len() as u64, update.pruned.len());
@@ -239,8 +242,8 @@ impl ImportArgs {
     }
 }
 
-/// `app` also prunes `apple/`. As `--add-prefix`, it replaces `app/color` with `appcolor`, even where there is no neighbor.
-fn doubt_of_prefix(prefix: &[u8]) -> Option<String> {
+/// As `--add-prefix`, `app` replaces `app/color` with `appcolor`, even where there is no neighbor.
+fn missing_slash(prefix: &[u8]) -> Option<String> {
     prefix.last().is_some_and(|last| !last.is_ascii_punctuation()).then(|| {
         let folder = shell_word(&[prefix, b"/"].concat());
         format!(

@@ -1,7 +1,7 @@
 //! Refuses an input that shows that it is only a part.
 //!
 //! Lines that are missing at the end of a file leave no trace. So an export marks its start and its end, in a way that
-//! other programs ignore. A file without the first mark, such as one that was written by hand, needs no second.
+//! other programs ignore. A file has both marks or neither, like one that was written by hand.
 
 use super::record::BadLine;
 
@@ -28,8 +28,22 @@ impl Completeness {
         Ok(())
     }
 
-    pub fn end_export(&mut self) {
-        self.open_export = None;
+    pub fn end_export(&mut self, line: u64) -> Result<(), BadLine> {
+        match self.open_export.take() {
+            Some(_) => Ok(()),
+            None => {
+                self.refuse_part(line, &format!("the export that ends here lacks its mark {EXPORT_START}"))
+            }
+        }
+    }
+
+    /// Looks for a mark in a line of any format that has comments with `#`.
+    pub fn read_comment(&mut self, line: u64, text: &str) -> Result<(), BadLine> {
+        match text.strip_prefix('#').map(str::trim) {
+            Some(EXPORT_START) => self.start_export(line),
+            Some(EXPORT_END) => self.end_export(line),
+            _ => Ok(()),
+        }
     }
 
     /// Fails if an export has started and not ended.

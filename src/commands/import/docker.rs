@@ -2,12 +2,17 @@
 
 use std::io::BufRead;
 
+use super::completeness::Completeness;
 use super::lines::{Lines, BYTE_ORDER_MARK, LINE_BREAKS};
 use super::record::{BadLine, Record};
 
-pub fn read(lines: &mut Lines<impl BufRead>) -> Result<Option<Record>, BadLine> {
+pub fn read(
+    lines: &mut Lines<impl BufRead>,
+    completeness: &mut Completeness,
+) -> Result<Option<Record>, BadLine> {
     while let Some(text) = lines.read()? {
         let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_start().trim_end_matches(LINE_BREAKS);
+        completeness.read_comment(lines.number, text)?;
         if text.is_empty() || text.starts_with('#') {
             continue;
         }

@@ -123,6 +123,12 @@ fn a_part_is_read_only_as_a_part() {
         1,
         &[("--partial", "a=1|b=2")],
     );
+    for format in ["env", "shell", "docker", "properties"] {
+        let format = format!("--format {format}");
+        assert_doubted("# export_start\na=1\n", &format, 1, &[("--partial", "a=1")]);
+        assert_doubted("a=1\n# export_end\n", &format, 2, &[("--partial", "a=1")]);
+    }
+    assert_doubted(r#"{"key":"a","value":"1","export_end":true}"#, "", 1, &[("--partial", "a=1")]);
     assert_clear(&list.replace('@', ""), "", "a=1");
     assert_clear("key;value;escaped;export_end\nb;2;;TRUE\na;1;;\n", "", "b=2|a=1");
 }

@@ -7,7 +7,7 @@ use std::io::BufRead;
 
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 
-use super::completeness::{Completeness, EXPORT_END, EXPORT_START};
+use super::completeness::Completeness;
 use super::flags::{Format, FormatArgs};
 use super::lines::{Lines, BYTE_ORDER_MARK, LINE_BREAKS};
 use super::record::{BadLine, Record};
@@ -66,11 +66,7 @@ impl Env {
             }
             let Some(text) = lines.read()? else { return Ok(None) };
             let (line, text) = (lines.number, text.trim_start_matches(BYTE_ORDER_MARK).trim_start());
-            match text.strip_prefix('#').map(str::trim) {
-                Some(EXPORT_START) => completeness.start_export(line)?,
-                Some(EXPORT_END) => completeness.end_export(),
-                _ => {}
-            }
+            completeness.read_comment(line, text)?;
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }

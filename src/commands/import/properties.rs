@@ -2,6 +2,7 @@
 
 use std::io::BufRead;
 
+use super::completeness::Completeness;
 use super::lines::{Lines, BYTE_ORDER_MARK, LINE_BREAKS, LINE_BYTES_MAX};
 use super::record::{BadLine, Record};
 
@@ -14,7 +15,11 @@ pub struct Properties {
 }
 
 impl Properties {
-    pub fn read(&self, lines: &mut Lines<impl BufRead>) -> Result<Option<Record>, BadLine> {
+    pub fn read(
+        &self,
+        lines: &mut Lines<impl BufRead>,
+        completeness: &mut Completeness,
+    ) -> Result<Option<Record>, BadLine> {
         let (mut entry, mut line) = (String::new(), 0);
         while let Some(text) = lines.read()? {
             let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_start_matches(BLANKS);
@@ -24,6 +29,7 @@ impl Properties {
             }
             if entry.is_empty() {
                 line = lines.number;
+                completeness.read_comment(line, text)?;
                 if text.is_empty() || text.starts_with(['#', '!']) {
                     continue;
                 }

@@ -105,8 +105,8 @@ impl Iterator for Records<'_> {
         let record = match &mut self.reader {
             Reader::Csv(csv, lines) => csv.read(lines, &mut self.completeness),
             Reader::Env(env, lines) => env.read(lines, &mut self.completeness),
-            Reader::Docker(lines) => docker::read(lines),
-            Reader::Properties(properties, lines) => properties.read(lines),
+            Reader::Docker(lines) => docker::read(lines, &mut self.completeness),
+            Reader::Properties(properties, lines) => properties.read(lines, &mut self.completeness),
             Reader::Document(_, records) => Ok(records.next()),
             Reader::Json(json) => json.read(&mut self.completeness, &mut self.notes),
         };

@@ -72,11 +72,17 @@ impl Update {
         Ok(())
     }
 
-    /// Settings may have a key such as `status`, too. So it raises a doubt only if most keys would be pruned.
-    pub fn doubt_of_error_response(&self, added_prefix: &[u8]) -> Option<String> {
+    /// Returns a warning if most keys would be pruned, and the input could be an error response. Settings may have a key such as
+    /// `status`, too, so its name alone raises no doubt.
+    pub fn doubt_of_input(&self, added_prefix: &[u8]) -> Option<String> {
         let deleted = self.pruned.len();
         if deleted <= self.kept {
             return None;
+        }
+        if self.kept == 0 && deleted > self.records.len() {
+            return Some(format!(
+                "the input has none of the {deleted} existing keys, so --prune would delete them all"
+            ));
         }
         self.records.iter().find_map(|record| {
             let name = record.key.as_bytes().strip_prefix(added_prefix).filter(|name| is_error_name(name))?;

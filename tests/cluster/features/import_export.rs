@@ -152,6 +152,8 @@ fn an_error_response_or_a_doubtful_prefix_prunes_only_on_request() {
         ("--add-prefix app/ --prune", r#"{"error":"permission denied","code":7}"#, 1, "--yes"),
         ("--add-prefix app/ --prune --flatten", r#"{"errors":["permission denied"]}"#, 1, "--yes"),
         ("--prune --all --flatten", "404: Not Found", 1, "--yes"),
+        ("--add-prefix app/ --prune --flatten", "upstream connect error: reset", 1, "--yes"),
+        ("--add-prefix / --prune", "a=1", 1, "only a /"),
         ("--add-prefix app --prune", "a=1", 1, "--yes"),
         ("--prune=app", "app/a=1", 1, "--yes"),
         ("--prune --yes", "app/a=1", 2, "--all"),

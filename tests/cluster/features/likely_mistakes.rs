@@ -36,6 +36,8 @@ fn a_likely_mistake_needs_a_yes() {
         ("del --prefix shop --in-batches", "also covers shop-admin/"),
         ("del --prefix shop/*", "no wildcard"),
         ("del --prefix /", "only a /"),
+        ("del --prefix shop-", "also covers shop-admin/"),
+        ("mv --prefix shop/ /", "only a /"),
         ("del shop/", "vaultdb del --prefix shop/"),
         ("del shop/*", "vaultdb del --prefix shop/"),
         ("cp --prefix shop store", "also covers shop-admin/"),
@@ -103,9 +105,11 @@ fn an_unset_variable_changes_nothing() {
         "undo a/ --from empty.backup --keep-after '' --yes",
         "compact ''",
         "lease revoke ''",
+        "export ''",
     ] {
         changes_nothing(&cluster, line, 2, &[]);
     }
+    changes_nothing(&cluster, "put a/1 -", 1, &["standard input is empty"]);
 }
 
 #[test]

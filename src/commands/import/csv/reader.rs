@@ -75,7 +75,7 @@ impl Csv {
                     completeness.start_export(header_line)?;
                 }
                 if row.cells.get(at).is_some_and(|mark| !mark.trim().is_empty()) {
-                    completeness.end_export();
+                    completeness.end_export(row.line)?;
                 }
             }
             self.has_rows = true;

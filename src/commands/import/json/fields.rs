@@ -113,7 +113,7 @@ impl Fields {
             completeness.start_export(self.line)?;
         }
         if self.ends_export {
-            completeness.end_export();
+            completeness.end_export(self.line)?;
         }
         Ok(())
     }
