@@ -306,6 +306,7 @@ def test_no_key_file_decides_which_issuer_a_token_has(two_issuers: tuple[Native,
     headers = {"Authorization": f"Bearer {of_east}"}
     checks.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: native.http.request("GET", "/status", None, headers)[0] == 401)
     assert native.status(of_both) == 401
+    native.wait_for_line("east has no keys")
 
 
 def test_an_unverified_email_names_nobody(two_issuers: tuple[Native, Any]) -> None:
@@ -461,7 +462,6 @@ def test_unusable_settings_stop_the_start(tmp_path):
         "--jwt-other-issuer=label=l,keys=small,issuer=i,audience=a": "needs a secure cluster",
         "--jwt-other-issuer=label=l,keys=missing,issuer=i,audience=a --cluster-secret-file=secret": "missing: No such file",
         f"--jwt-keys=small {claims} --jwt-issuer=new --cluster-secret-file=secret": "2048 to 8192 bits",
-        f"--jwt-keys=small {claims} --jwt-other-issuer=label=l,keys=small,issuer=i,audience=a": "give each its own audience",
         f"--jwt-keys=private {claims} --cluster-secret-file=secret": "neither a public key",
     }.items():
         ports = ["-haddr", f"{host(0)}:{HTTP}", "-raddr", f"{host(0)}:{PEER}"]

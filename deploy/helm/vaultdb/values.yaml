@@ -43,9 +43,8 @@ jwt:
   audience: vaultdb
   # The claim that names the user.
   userClaim: sub
-  # Further issuers, each with a label and the four values above. Their users are named LABEL#SUBJECT. Issuers with the same
-  # name need different audiences. For example:
-  # [{label: east, keysConfigMap: vaultdb-jwt-east, issuer: "https://east.example.org", audience: vaultdb-east}]
+  # Further issuers, each with a label and the four values above. Their users are named LABEL#SUBJECT. For example:
+  # [{label: east, keysConfigMap: vaultdb-jwt-east, issuer: "https://east.example.org"}]
   otherIssuers: []
 
 # The continuous backup (docs/operate/backup.md). `settings` takes backup_interval and backup_retention.

@@ -17,10 +17,10 @@ pub(super) enum Refusal {
     Algorithm(Algorithm),
     #[error("its audience is not the one that is set for its issuer")]
     Audience,
-    #[error(
-        "it has the audiences of two issuers, whose keys are in {0}: ask for a token with only one of them"
-    )]
+    #[error("it fits two issuers, whose keys are in {0}: remove its key from one file, or give them different audiences")]
     Ambiguous(Arc<str>),
+    #[error("it fits several issuers, and {0} has no keys: repair that file, or remove its issuer from the settings")]
+    KeylessIssuer(Arc<str>),
     #[error("its claim {0} is missing or invalid")]
     Claim(String),
     #[error("it has expired")]

@@ -1,7 +1,7 @@
 //! Verifies JWTs, and remembers the results.
 //!
-//! Invariant: the settings alone choose a token's issuer, and only that issuer's keys are tried. A result is forgotten with the keys
-//! that gave it. The time and the user are checked at each use.
+//! Invariant: the settings alone choose the issuers that a token may have, so a key file that is missing never gives it to another one.
+//! A result is forgotten with the keys that gave it. The time and the user are checked at each use.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -178,36 +178,44 @@ impl TrustedKeys {
 
     fn decode(&self, token: &str, rules: &[Rules]) -> Result<Claims, Refusal> {
         let token = Token::parse(token).ok_or(Refusal::Malformed)?;
-        let issuer = choose_issuer(&token, rules)?;
+        let issuers = choose_issuers(&token, rules)?;
+        // Only their keys tell several issuers apart, and an issuer without keys might have this token's key, too.
+        if let Some(&keyless) =
+            issuers.iter().find(|&&issuer| issuers.len() > 1 && self.keys[issuer].is_empty())
+        {
+            return Err(Refusal::KeylessIssuer(rules[keyless].to_string().into()));
+        }
         let has_id =
             |key: &&Key| key.id.as_deref().zip(token.key_id()).is_none_or(|(own, named)| own == named);
-        let named_keys = || self.keys[issuer].iter().filter(has_id);
+        let keys_of = |&issuer: &usize| self.keys[issuer].iter().filter(has_id);
+        let named_keys = || issuers.iter().flat_map(keys_of);
         if named_keys().next().is_some() && named_keys().all(|key| key.algorithm != token.algorithm) {
             return Err(Refusal::Algorithm(token.algorithm));
         }
         let has_signed = |key: &Key| {
             key.algorithm == token.algorithm && key.verifies(token.message.as_bytes(), &token.signature)
         };
-        if !named_keys().any(has_signed) {
-            return Err(Refusal::UnknownKey);
+        let signers = issuers.iter().filter(|issuer| keys_of(issuer).any(has_signed));
+        match Vec::from_iter(signers.map(|&issuer| &rules[issuer]))[..] {
+            [] => Err(Refusal::UnknownKey),
+            [signer] => signer.read(&token),
+            [first, second, ..] => Err(Refusal::Ambiguous(format!("{first} and {second}").into())),
         }
-        rules[issuer].read(&token)
     }
 }
 
-/// Returns the index of the one issuer that has the token's name and audience.
-fn choose_issuer(token: &Token<'_>, rules: &[Rules]) -> Result<usize, Refusal> {
+/// Returns the indexes of the issuers that have the token's name and audience. There is at least one.
+fn choose_issuers(token: &Token<'_>, rules: &[Rules]) -> Result<Vec<usize>, Refusal> {
     // Several issuers may have the same name, as Kubernetes clusters do by default.
-    let mut issuers: Vec<_> = rules.iter().enumerate().filter(|(_, rules)| rules.apply_to(token)).collect();
+    let mut issuers = Vec::from_iter((0..rules.len()).filter(|&issuer| rules[issuer].apply_to(token)));
     if issuers.is_empty() {
         return Err(Refusal::Issuer);
     }
-    issuers.retain(|(_, rules)| rules.match_audience(token));
-    match issuers[..] {
-        [] => Err(Refusal::Audience),
-        [(index, _)] => Ok(index),
-        [(_, first), (_, second), ..] => Err(Refusal::Ambiguous(format!("{first} and {second}").into())),
+    issuers.retain(|&issuer| rules[issuer].match_audience(token));
+    if issuers.is_empty() {
+        return Err(Refusal::Audience);
     }
+    Ok(issuers)
 }
 
 /// Replaces the keys whenever the content of a file changes.
