@@ -13,7 +13,7 @@ pub enum ArchiveError {
     OtherCluster { location: String, owner: String },
     #[error(
         "the archive in {location} has vanished, so nothing is uploaded: mount its share or bring its objects back, or begin a new \
-         archive with `vaultdb config set backup_to {location}`"
+         archive in an existing bucket or directory with `vaultdb config set backup_to {location}`"
     )]
     Vanished { location: String },
     #[error("{object} is missing")]

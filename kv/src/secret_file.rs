@@ -13,7 +13,7 @@ const DIFFERENT_CHARS_MIN: usize = 6;
 /// A line that repeats itself after this many bytes is one word, typed until it was long enough.
 const REPEATED_BYTES_MAX: usize = 12;
 const WORDS_MIN: usize = 4;
-const ADVICE: &str = "`openssl rand -base64 32` creates a secret";
+const ADVICE: &str = "`(umask 077; openssl rand -base64 32 > FILE)` creates a secret";
 
 /// The secrets in `text`. `in_use` has those that the node has run with, one in each line. They are kept exactly as they are.
 pub(crate) fn secret_lines<'t>(text: &'t str, in_use: &'t str) -> Result<Vec<&'t str>, BadInput> {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: if a state of them is missing from the archive, no other one takes its place.
 
-use vaultdb_kv::backup::{Piece, SavedCredentials};
+use vaultdb_kv::backup::{BackupHeader, Piece, SavedCredentials};
 use vaultdb_kv::Revision;
 
 use super::error::{RestoreError, Target};
@@ -34,8 +34,17 @@ pub(super) async fn find(
     // `vaultdb backup save` adds full backups while no node uploads.
     let full = catalog.objects().filter(|object| object.is_full() && has_begun(object)).last();
     if let Some(&full) = full.filter(|full| state.is_none_or(|state| state.is_named_before(full))) {
-        let (log_index, saved) = read_beginning(objects, full).await.map_err(RestoreError::of(full))?;
-        newer = saved.filter(|_| state.is_none_or(|state| state.log_index < log_index));
+        let (header, saved) = read_beginning(objects, full).await.map_err(RestoreError::of(full))?;
+        let is_newer = state.is_none_or(|state| state.log_index < header.log_index);
+        // The restore judges the header of its own full backup, if there is nothing else.
+        let is_only_source = state.is_none() && full.revision <= revision;
+        if is_newer && header.omits_credentials() && !is_only_source {
+            let revision = full.revision;
+            return Err(RestoreError::Credentials(format!(
+                "the full backup of revision {revision} lacks them"
+            )));
+        }
+        newer = saved.filter(|_| is_newer);
     }
     let is_exact = newer.is_some() && full.is_some_and(|full| full.revision == revision);
     match (later.first().filter(|next| !is_exact && !next.follows(state)), state) {
@@ -79,16 +88,17 @@ pub(super) async fn verify(objects: &Objects) -> Result<Vec<ArchiveError>, Archi
     Ok(damage)
 }
 
-/// The log index and the credentials of a full backup.
-async fn read_beginning(
+/// The header and the credentials of a full backup.
+pub(super) async fn read_beginning(
     objects: &Objects,
     full: Object,
-) -> Result<(u64, Option<SavedCredentials>), ArchiveError> {
+) -> Result<(BackupHeader, Option<SavedCredentials>), ArchiveError> {
     let mut reader = objects.full(full).await?;
-    Ok(match (reader.next(&drop).await?, reader.next(&drop).await?) {
-        (Some(Piece::Header(header)), Some(Piece::Credentials(saved))) => (header.log_index, Some(saved)),
-        _ => (0, None),
-    })
+    match (reader.next(&drop).await?, reader.next(&drop).await?) {
+        (Some(Piece::Header(header)), Some(Piece::Credentials(saved))) => Ok((header, Some(saved))),
+        (Some(Piece::Header(header)), _) => Ok((header, None)),
+        _ => unreachable!("a backup begins with its header"),
+    }
 }
 
 async fn read_state(objects: &Objects, object: Object) -> Result<SavedCredentials, ArchiveError> {

@@ -39,7 +39,7 @@ pub enum RestoreError {
     )]
     Credentials(String),
     #[error(
-        "the later timeline {later} has other tokens, users or roles, so this one may have some that were revoked there: restore \
+        "the later timeline {later} has other tokens, users or roles, or unreadable ones, so some may have been revoked there: restore \
          that timeline with --cluster, or run `vaultdb restore` with --newest-credentials to take those of this one"
     )]
     LaterCredentials { later: String },

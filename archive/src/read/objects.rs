@@ -19,7 +19,7 @@ const PREFETCHED_MAX: usize = 32;
 /// A larger segment would stall its connection until its turn comes.
 const PREFETCHED_BYTES_MAX: u64 = 1 << 20;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Objects {
     pub archive: Archive,
     /// The folder of the line.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::Sender;
 use vaultdb_kv::backup::{are_related, BackupHeader, Piece, RestoreStep, SavedCredentials};
-use vaultdb_kv::{version, Lease, Revision, Ttl};
+use vaultdb_kv::credentials::Credential;
+use vaultdb_kv::{version, ClusterSecrets, Lease, Revision, Ttl};
 
 use super::choice::{choose, list_clusters, select, ArchivedCluster};
 use super::credentials;
@@ -14,7 +15,6 @@ use super::error::{RestoreError, Target};
 use super::joints::Joints;
 use super::objects::{Objects, Prefetch};
 use crate::catalog::{Located, Plan, Point, Unrestorable};
-use crate::credential_states::list_states;
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
 use crate::line::cluster_of;
@@ -28,8 +28,8 @@ const AVOIDED_MAX: usize = 16;
 pub struct Source {
     objects: Arc<Objects>,
     cluster: ArchivedCluster,
-    /// The folders of the related lines that came after it.
-    later: Vec<String>,
+    /// The related lines that came after it.
+    later: Vec<ArchivedCluster>,
     asked: Target,
     /// A revision as soon as that is known, so that no other one takes its place when objects are avoided.
     target: Target,
@@ -63,8 +63,7 @@ impl Source {
             clusters.iter().filter(|line| are_related(cluster_of(&line.id), cluster_of(&cluster.id)));
         let ends = related.clone().filter_map(ArchivedCluster::end);
         let end = ends.max_by_key(|end| end.revision).expect("a cluster is related to itself");
-        let later =
-            related.filter(|line| line.is_younger_than(&cluster)).map(|line| line.id.clone()).collect();
+        let later = related.filter(|line| line.is_younger_than(&cluster)).cloned().collect();
         let objects = Arc::new(Objects { archive, cluster_id: cluster.id.clone(), identities });
         Ok(Self { objects, cluster, later, asked, target, end, avoided: 0 })
     }
@@ -125,18 +124,30 @@ impl Source {
         credentials::find(&self.objects, &self.cluster.catalog, asked, plan.revision).await
     }
 
-    /// Checks that no later line has other tokens, users or roles. It may be the real cluster, which has revoked some, or a drill.
+    /// Checks that no later line has other tokens, users or roles than `own`. It may be the real cluster, which has revoked some, or a
+    /// drill. Those that cannot be read count as others.
     ///
     /// # Errors
     /// [`RestoreError::LaterCredentials`], and those of the store.
-    pub async fn check_later_credentials(&self) -> Result<(), RestoreError> {
-        let newest = async |id: &str| {
-            list_states(&self.objects.archive, id).await.map(|states| states.last().map(|state| state.digest))
+    pub async fn check_later_credentials(
+        &self,
+        own: &SavedCredentials,
+        secrets: Option<&ClusterSecrets>,
+    ) -> Result<(), RestoreError> {
+        let records = |saved: &SavedCredentials| {
+            saved.open(secrets).ok().flatten().map(|tokens| Vec::from_iter(Credential::all(&tokens)))
         };
-        let Some(own) = newest(&self.cluster.id).await? else { return Ok(()) };
-        for id in &self.later {
-            if newest(id).await?.is_some_and(|digest| digest != own) {
-                return Err(RestoreError::LaterCredentials { later: id.clone() });
+        // The restore refuses those that it cannot open.
+        let Some(own) = records(own) else { return Ok(()) };
+        for line in &self.later {
+            let objects = Objects { cluster_id: line.id.clone(), ..Objects::clone(&self.objects) };
+            let is_equal = match credentials::find(&objects, &line.catalog, Target::Newest, 0).await {
+                Ok(later) => later.is_none_or(|later| records(&later).as_ref() == Some(&own)),
+                Err(error @ RestoreError::Archive(ArchiveError::Store { .. })) => return Err(error),
+                Err(_) => false,
+            };
+            if !is_equal {
+                return Err(RestoreError::LaterCredentials { later: line.id.clone() });
             }
         }
         Ok(())
@@ -147,11 +158,8 @@ impl Source {
     /// # Errors
     /// [`RestoreError`].
     pub async fn header(&self, plan: &Plan) -> Result<BackupHeader, RestoreError> {
-        let failed = RestoreError::of(plan.full);
-        match self.objects.full(plan.full).await.map_err(failed)?.next(&drop).await.map_err(failed)? {
-            Some(Piece::Header(header)) => Ok(header),
-            _ => unreachable!("a backup begins with its header"),
-        }
+        let beginning = credentials::read_beginning(&self.objects, plan.full).await;
+        Ok(beginning.map_err(RestoreError::of(plan.full))?.0)
     }
 
     /// Makes the next plan do without an object that is [`RestoreError::Unreadable`].

@@ -1,5 +1,6 @@
 //! Saves a backup into an archive, and lists and verifies archives.
 
+use std::path::absolute;
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
@@ -41,10 +42,37 @@ pub async fn save(
     recipients: Recipients,
     nodes: &Nodes,
 ) -> Result<(), Failure> {
+    if nodes.backup_to().await.is_some_and(|own| is_same_place(&own, &location)) {
+        check_begun(&location, access).await?;
+    }
     let saved = upload(location, access, recipients, nodes).await;
     // If the store does not respond, the parts of a failed upload have to stay.
     let _ = timeout(DISCARD_WAIT_MAX, wait_for_discards()).await;
     saved
+}
+
+fn is_same_place(url: &str, location: &Location) -> bool {
+    match (Location::parse(url), location) {
+        (Ok(Location::Directory(own)), Location::Directory(given)) => {
+            absolute(given).is_ok_and(|given| given == own)
+        }
+        (own, _) => own.as_ref() == Ok(location),
+    }
+}
+
+/// Only a cluster begins its own archive. It would take a backup of ours for the return of an archive that has vanished.
+async fn check_begun(location: &Location, access: Access) -> Result<(), Failure> {
+    let has_directory = !matches!(location, Location::Directory(path) if !path.exists());
+    if has_directory {
+        match list_clusters(&Archive::open(location, access)?, None).await {
+            Ok(lines) if lines.iter().any(|line| line.catalog.newest().is_some()) => return Ok(()),
+            Ok(_) | Err(RestoreError::Empty { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(Failure::Other(format!(
+        "{location} is the cluster's own archive, and has no full backup: if it has vanished, bring it back, or save to another place"
+    )))
 }
 
 async fn upload(

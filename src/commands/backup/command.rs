@@ -79,7 +79,7 @@ struct SaveArgs {
     /// In an archive, encrypt the backup for this public key of age
     #[arg(long, visible_alias = "recipient", value_name = "KEY[,KEY...]")]
     backup_recipient: Vec<String>,
-    /// Leave out all tokens, users and roles
+    /// In a file, leave out all tokens, users and roles
     #[arg(long)]
     without_credentials: bool,
     /// Format of the file
@@ -183,6 +183,12 @@ impl SaveArgs {
             (Place::File(file), FileFormat::Etcd) => {
                 return Ok(Backup::SaveEtcdFile { file, nodes, insecure: self.insecure })
             }
+            // A restore would take the older credentials in the archive for the newest.
+            (Place::Archive(_), _) if self.without_credentials => {
+                return Err(
+                    "flag --without-credentials: it needs a file, not an archive or a directory".into()
+                )
+            }
             (Place::Archive(location), FileFormat::Vaultdb) => location,
             (Place::Archive(_), FileFormat::Etcd) => {
                 return Err("flag --format: etcd's format needs a file, not an archive or a directory".into())
@@ -252,6 +258,7 @@ mod tests {
             (&["save", "f", "--consistency", "x"], "--consistency"),
             (&["save"], "FILE"),
             (&["save", "s3://b/p", "--format", "etcd"], "needs a file"),
+            (&["save", "s3://b/p", "--without-credentials"], "needs a file"),
             (&["save", "f", "--backup-recipient", "age1"], "is a file"),
             (&["save", "s3://b/p", "--backup-recipient", "age1"], "age-keygen"),
             (&["save", "my-bucket/x/"], "s3://my-bucket/x"),

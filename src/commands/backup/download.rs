@@ -6,17 +6,20 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use serde::de::DeserializeOwned;
 use vaultdb_archive::estimate_bytes;
 use vaultdb_client::{Client, ClientError, Credentials, Download, Limits, RequestError, Usage};
 use vaultdb_kv::backup::RECORD_HEAD_BYTES;
+use vaultdb_kv::settings::Setting;
 use vaultdb_kv::BackupFormat;
+use vaultdb_web::status_json::SettingsView;
 
 use crate::commands::block_on::block_on;
 use crate::commands::progress;
 use crate::commands::target::Target;
 use crate::failure::Failure;
 
-const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(10);
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// This many pieces may wait for their reader. A piece is what one read of the socket has returned, which is below 512 KiB.
 const WAITING_PIECES_MAX: usize = 32;
 
@@ -85,13 +88,28 @@ impl Nodes {
         self.size().await.map_or(u64::MAX, |size| estimate_bytes(size.keys, size.bytes))
     }
 
+    /// Returns the value of the cluster's setting `backup_to`.
+    pub async fn backup_to(&self) -> Option<String> {
+        let SettingsView { settings } = self.ask("/v1/config?consistency=stale").await?;
+        settings
+            .into_iter()
+            .find(|setting| setting.name == Setting::BackupTo.name())
+            .map(|setting| setting.value)
+    }
+
     async fn size(&self) -> Option<Size> {
-        let timeout = ESTIMATE_TIMEOUT.min(self.idle_timeout);
+        let Usage { total, .. } = self.ask("/v1/usage?limit=1&consistency=stale").await?;
+        Some(Size { keys: total.amount.keys, bytes: total.amount.bytes })
+    }
+
+    /// Returns the first response of a node.
+    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
+        let timeout = QUESTION_TIMEOUT.min(self.idle_timeout);
         let client = Client::new(Limits { timeout, ..Limits::default() }, self.credentials.clone());
         for Target { address, .. } in &self.targets {
-            let response = client.get(address, "/v1/usage?limit=1&consistency=stale").await;
-            if let Ok(Usage { total, .. }) = serde_json::from_slice(&response.unwrap_or_default()) {
-                return Some(Size { keys: total.amount.keys, bytes: total.amount.bytes });
+            if let Ok(response) = serde_json::from_slice(&client.get(address, path).await.unwrap_or_default())
+            {
+                return Some(response);
             }
         }
         None

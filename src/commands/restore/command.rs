@@ -351,12 +351,13 @@ async fn archived_credentials(
     choice: &mut CredentialChoice<'_>,
 ) -> Result<Option<SavedCredentials>, RestoreError> {
     let args = choice.args;
-    if !(args.without_credentials || args.old_credentials || args.newest_credentials) {
-        source.check_later_credentials().await?;
-    }
     let of_moment = source.credentials(objects, false).await;
     choice.were_required = of_moment.is_ok_and(|saved| saved.is_some_and(|saved| saved.were_required()));
+    let has_chosen = args.without_credentials || args.old_credentials || args.newest_credentials;
     match source.credentials(objects, !args.old_credentials).await {
+        Ok(Some(saved)) if !has_chosen => {
+            source.check_later_credentials(&saved, choice.secrets).await.map(|()| Some(saved))
+        }
         Err(RestoreError::Credentials(_)) if args.without_credentials => {
             // A cluster whose credentials cannot be read has had some, so it counts as secure.
             choice.were_required = true;

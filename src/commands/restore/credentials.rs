@@ -22,7 +22,8 @@ const NO_SECRET: &str = "the old cluster demanded credentials, but this one has 
 const NO_AUTH: &str = "the old cluster demanded credentials, but this backup does not enable authentication in etcd mode, so the \
                        cluster would let anyone in: allow that with VAULTDB_INSECURE=true, and then run `etcdctl auth enable`";
 const SEALED: &str = "the tokens, users and roles are sealed with the old cluster secret: give it with --cluster-secret-file, or \
-                      leave them out with --without-credentials";
+                      leave them out with --without-credentials. An archive may have others for an earlier --to with \
+                      --old-credentials";
 const OMITTED: &str =
     "the backup lacks the tokens, users and roles of its cluster: use another backup, or restore it with \
                        --without-credentials";
@@ -50,7 +51,7 @@ pub struct CredentialChoice<'s> {
     pub mode: NodeMode,
     /// Whether the operator allows a cluster that lets anyone in.
     pub insecure: bool,
-    /// Whether nothing is known to have been revoked since.
+    /// Whether the credentials are the newest of their timeline.
     pub are_newest: bool,
     /// Whether the old cluster demanded credentials, whatever the restored ones say.
     pub were_required: bool,

@@ -185,6 +185,7 @@ fn a_restored_cluster_writes_only_when_told_and_never_in_plain_text() {
 /// Returns once the node has refused to continue, and checks that it has written nothing.
 fn wait_vanished(cluster: &Cluster, node: usize, archive: &str) {
     snapshots::put(cluster, node, "key", "not archived");
+    fails(&mut client(cluster, &["backup", "save", &format!("{archive}/")]), 1, &["own archive"]);
     eventually("the node has no restorable revision", FORM_LIMIT, || {
         let backup = cluster.status(node).0["backup"].clone();
         (backup["revision"].is_null() && backup["problem"].is_string())

@@ -283,3 +283,22 @@ fn a_revocation_in_a_later_timeline_is_not_passed_over() {
     fails(&mut again, 1, &["later timeline", "--newest-credentials"]);
     succeeds(again.arg("--newest-credentials"));
 }
+
+#[test]
+fn a_revocation_is_not_passed_over_in_timelines_that_a_command_has_saved() {
+    let mut site = Site::start(|_| Vec::new());
+    let secret = site.secret_flag.clone();
+    let save = |site: &Site| {
+        let archive = format!("{}/", site.path("archive").display());
+        succeeds(&mut client(&site.cluster, &["backup", "save", &archive]));
+    };
+    let before = site.cluster.must_put(0, "k", "before").to_string();
+    save(&site);
+    site.restore("archive", &[&secret]);
+    site.cluster.restart(0);
+    site.cluster.wait_formed();
+    assert_eq!(site.cluster.ask(0, &Request::delete("/v1/tokens/app")).status, 200);
+    save(&site);
+    let mut again = site.restore_command("archive", &[&secret, "--to", &before]);
+    fails(&mut again, 1, &["later timeline", "--newest-credentials"]);
+}
