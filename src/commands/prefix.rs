@@ -18,8 +18,6 @@ use crate::failure::Failure;
 const NAMED_NEIGHBORS_MAX: usize = 3;
 /// The search for neighbors in a backup reads this many names, as one page of a listing does.
 const EXAMINED_NAMES_MAX: usize = 1_000;
-/// Folders end with the first of these. In a name that has the second, they may also end with that.
-const FOLDER_SEPARATORS: [&str; 2] = ["/", ":"];
 const NO_WILDCARD: &str =
     "* is no wildcard: a prefix is plain text, and covers all keys that begin with it, as in app/";
 
@@ -44,11 +42,11 @@ impl PrefixArgs {
         }
     }
 
-    /// Like [`PrefixArgs::given`], but refuses an empty argument, which may come from an unset variable.
-    pub fn not_empty(&self) -> Result<Option<&[u8]>, Failure> {
+    /// Refuses an empty argument, which may come from an unset variable.
+    pub fn check_not_empty(&self) -> Result<(), Failure> {
         match self.given()? {
             Some([]) => Err(Failure::usage("the prefix is empty: for all keys, leave it out")),
-            given => Ok(given),
+            _ => Ok(()),
         }
     }
 
@@ -95,19 +93,18 @@ pub fn neighbors_warning(prefix: &[u8], items: &[Item]) -> Option<String> {
 fn neighbors_by(separator: &str, prefix: &[u8], items: &[Item]) -> Option<String> {
     let folder = [prefix, separator.as_bytes()].concat();
     let mut names: BTreeSet<_> = items.iter().map(|item| first_level(separator, prefix, &item.key)).collect();
-    // Where there are no folders, as with `user1` and `user2`, a plain prefix is what was meant.
-    let has_folders = names.iter().any(|name| name.ends_with(separator.as_bytes()));
-    names.retain(|name| *name != prefix && *name != folder);
+    // Where there are no folders, as with `user1` and `user2`, a plain prefix is what was meant. `APP_` is meant also beside one folder.
+    let folders_min = if prefix.last().is_some_and(u8::is_ascii_punctuation) { 2 } else { 1 };
+    let has_folders = names.iter().filter(|name| name.ends_with(separator.as_bytes())).count() >= folders_min;
+    let advice = match names.remove(&folder[..]) {
+        true => format!("; for the folder alone, give {}", shell_word(&folder)),
+        false => String::new(),
+    };
+    names.remove(prefix);
     let mut shown: Vec<_> = names.iter().take(NAMED_NEIGHBORS_MAX).map(|name| show_key(name)).collect();
     shown.extend((names.len() > NAMED_NEIGHBORS_MAX).then(|| "and more".to_owned()));
-    (has_folders && !names.is_empty()).then(|| {
-        format!(
-            "the prefix {} also covers {}: for the folder alone, give {}",
-            show_key(prefix),
-            shown.join(", "),
-            shell_word(&folder)
-        )
-    })
+    (has_folders && !names.is_empty())
+        .then(|| format!("the prefix {} also covers {}{advice}", show_key(prefix), shown.join(", ")))
 }
 
 /// Like [`neighbors_warning`], for sorted keys that need not fit into the memory.
@@ -172,7 +169,12 @@ pub async fn doubt_read_prefix(states: &[&Cluster], prefix: &[u8]) -> Result<Opt
         }
         is_pattern = is_pattern && !has_keys(state, prefix).await?;
     }
-    Ok(is_pattern.then(|| NO_WILDCARD.to_owned()))
+    Ok(pattern_warning(prefix).filter(|_| is_pattern))
+}
+
+/// Returns a warning if a prefix that has matched nothing looks like a pattern.
+pub fn pattern_warning(prefix: &[u8]) -> Option<String> {
+    prefix.contains(&b'*').then(|| NO_WILDCARD.to_owned())
 }
 
 /// Returns a warning for what is left of `"$FOLDER/"` if the variable is unset. In many clusters, all keys begin with it.
@@ -206,9 +208,7 @@ pub fn warn_and_ask(warnings: impl IntoIterator<Item = String>, may_go_on: bool)
 
 /// Prints a hint if a prefix that has matched nothing looks like a pattern.
 pub fn explain_no_match(prefix: &[u8]) {
-    if prefix.contains(&b'*') {
-        remark(NO_WILDCARD);
-    }
+    pattern_warning(prefix).inspect(|warning| remark(warning));
 }
 
 /// Returns the prefix that was probably meant if a key looks like a folder or a pattern.
@@ -230,8 +230,8 @@ fn item_named(key: Vec<u8>) -> Item {
 /// Returns the separators that could follow a prefix that ends within a name. `tenant-` does, because `tenant-$ID` may lack its variable.
 fn missing_separators(prefix: &[u8]) -> impl Iterator<Item = &'static str> {
     let ends_in_name = prefix.last().is_some_and(|last| !last.is_ascii_punctuation() || b"-_".contains(last));
-    let count = if ends_in_name { 1 + usize::from(prefix.contains(&b':')) } else { 0 };
-    FOLDER_SEPARATORS.into_iter().take(count)
+    let uses_colons = prefix.contains(&b':');
+    ["/"].into_iter().chain(uses_colons.then_some(":")).filter(move |_| ends_in_name)
 }
 
 /// The key up to its first separator after the prefix.
@@ -253,16 +253,16 @@ mod tests {
         for (prefix, keys) in [
             ("shop", "shop shop/a shop/b/c"),
             ("user", "user1 user2"),
-            ("A_", "A_B A_C"),
+            ("A_", "A_B A_C/d"),
             ("a:", "a:b/c a:d/e"),
             ("a:1", "a:1:b a:1:c"),
             ("", "a/b c/d"),
         ] {
             assert_eq!(warning(prefix, keys), None, "{prefix}");
         }
-        let expected = "the prefix shop also covers shop-admin/, shops: for the folder alone, give shop/";
+        let expected = "the prefix shop also covers shop-admin/, shops; for the folder alone, give shop/";
         assert_eq!(warning("shop", "shop-admin/a/b shop-admin/c shop/a shops").as_deref(), Some(expected));
-        assert!(warning("a-", "a-1/x a-2/x").is_some_and(|text| text.contains("a-1/, a-2/")));
+        assert!(warning("a-", "a-1/x a-2/x").is_some_and(|text| text.ends_with("a-1/, a-2/")));
         assert!(warning("a:1", "a:1:x a:10:x").is_some_and(|text| text.ends_with("give a:1:")));
         assert!(warning("a", "a1/x a2/x a3/x a4/x").is_some_and(|text| text.contains("a3/, and more")));
     }

@@ -141,6 +141,7 @@ impl Source {
         let Some(own) = records(own) else { return Ok(()) };
         for line in &self.later {
             let objects = Objects { cluster_id: line.id.clone(), ..Objects::clone(&self.objects) };
+            // No revision of that line is restored, so even its only full backup must have credentials.
             let is_equal = match credentials::find(&objects, &line.catalog, Target::Newest, 0).await {
                 Ok(later) => later.is_none_or(|later| records(&later).as_ref() == Some(&own)),
                 Err(error @ RestoreError::Archive(ArchiveError::Store { .. })) => return Err(error),

@@ -51,7 +51,7 @@ impl WatchedFile {
     /// Adds to the flaw what the node does about it.
     pub(super) fn concern(&self) -> Option<String> {
         let reaction = match self.keys.is_empty() {
-            true => "refusing the JWTs of its issuer",
+            true => "refusing the JWTs of its issuer, and of any other with the same name and audience",
             false => "keeping the previous keys for JWTs",
         };
         Some(format!("{}; {reaction} until you repair the file", self.flaw()?))

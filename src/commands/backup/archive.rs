@@ -1,6 +1,6 @@
 //! Saves a backup into an archive, and lists and verifies archives.
 
-use std::path::absolute;
+use std::path::{absolute, Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
@@ -53,11 +53,15 @@ pub async fn save(
 
 fn is_same_place(url: &str, location: &Location) -> bool {
     match (Location::parse(url), location) {
-        (Ok(Location::Directory(own)), Location::Directory(given)) => {
-            absolute(given).is_ok_and(|given| given == own)
-        }
+        (Ok(Location::Directory(own)), Location::Directory(given)) => resolve(&own) == resolve(given),
         (own, _) => own.as_ref() == Ok(location),
     }
+}
+
+/// Resolves the links in the part of a path that exists.
+fn resolve(path: &Path) -> Option<PathBuf> {
+    let path = absolute(path).ok()?;
+    path.ancestors().find_map(|start| Some(start.canonicalize().ok()?.join(path.strip_prefix(start).ok()?)))
 }
 
 /// Only a cluster begins its own archive. It would take a backup of ours for the return of an archive that has vanished.

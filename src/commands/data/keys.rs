@@ -166,7 +166,7 @@ impl PutArgs {
         refuse_file_name(&self.key, &given)?;
         let is_piped = given == "-";
         let value = if is_piped { read_value()? } else { given.into_vec() };
-        if is_piped && value.is_empty() {
+        if is_piped && value.is_empty() && !self.if_absent {
             refuse_emptying(cluster, &self.key).await?;
         }
         let condition = match self.if_revision {
@@ -190,10 +190,7 @@ async fn refuse_emptying(cluster: &Cluster, key: &Key) -> Result<(), Failure> {
     if found.flatten().is_none_or(|found| found.value.is_empty()) {
         return Ok(());
     }
-    let key = shell_word(key.as_bytes());
-    Err(Failure::Other(format!(
-        "not applied: standard input is empty; to empty the value, run `vaultdb put {key} ''`"
-    )))
+    Err(Failure::other("not applied: standard input is empty; to empty the value, write '' in place of -"))
 }
 
 /// curl and Consul read the value `@NAME` from a file. So it is ambiguous if that file exists.

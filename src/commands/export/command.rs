@@ -13,7 +13,9 @@ use super::format::{Format, Writer};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{for_stdout, remark, show_key};
 use crate::commands::pages::{Paged, Pages};
-use crate::commands::prefix::{doubt_read_prefix, neighbors_among, warn_and_ask, PrefixArgs};
+use crate::commands::prefix::{
+    doubt_read_prefix, neighbors_among, pattern_warning, warn_and_ask, PrefixArgs,
+};
 use crate::commands::progress;
 use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
@@ -39,8 +41,7 @@ pub struct ExportArgs {
 
 impl ExportArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let given = self.prefix.not_empty()?;
-        let prefix = if self.strip_prefix { self.prefix.required()? } else { given.unwrap_or_default() };
+        let prefix = if self.strip_prefix { self.prefix.required()? } else { self.prefix.or_all()? };
         // `Stdout` would split each write at its last line break.
         let mut out = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(cannot_write)?);
         let mut writer = Writer::new(self.format);
@@ -66,8 +67,14 @@ impl ExportArgs {
         out: &mut File,
         writer: &mut Writer,
     ) -> Result<(), Failure> {
+        // This is checked only here, so that the next command in a pipeline gets a failed export, and not an empty one.
+        self.prefix.check_not_empty()?;
         if let Some(saved) = self.from.read(&KeyBounds::prefix(prefix)).await? {
-            warn_and_ask(neighbors_among(prefix, saved.items()?)?, self.yes)?;
+            let doubt = match saved.items()?.next() {
+                Some(_) => neighbors_among(prefix, saved.items()?)?,
+                None => pattern_warning(prefix),
+            };
+            warn_and_ask(doubt, self.yes)?;
             return self.write_pages(Paged(saved.items()?), prefix, out, writer).await;
         }
         warn_and_ask(doubt_read_prefix(&[cluster], prefix).await?, self.yes)?;

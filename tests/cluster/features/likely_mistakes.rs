@@ -32,11 +32,10 @@ fn a_likely_mistake_needs_a_yes() {
     succeeds(&mut command(&cluster, "backup save full.backup"));
     let usual = cluster.delete(0, "gone-admin/password", "").json()["revision"].take();
     for (line, cause) in [
-        ("del --prefix shop", "also covers shop-admin/: for the folder alone, give shop/"),
+        ("del --prefix shop", "also covers shop-admin/; for the folder alone, give shop/"),
         ("del --prefix shop --in-batches", "also covers shop-admin/"),
         ("del --prefix shop/*", "no wildcard"),
         ("del --prefix /", "only a /"),
-        ("del --prefix shop-", "also covers shop-admin/"),
         ("mv --prefix shop/ /", "only a /"),
         ("del shop/", "vaultdb del --prefix shop/"),
         ("del shop/*", "vaultdb del --prefix shop/"),
@@ -105,10 +104,10 @@ fn an_unset_variable_changes_nothing() {
         "undo a/ --from empty.backup --keep-after '' --yes",
         "compact ''",
         "lease revoke ''",
-        "export ''",
     ] {
         changes_nothing(&cluster, line, 2, &[]);
     }
+    changes_nothing(&cluster, "export ''", 1, &["leave it out"]);
     changes_nothing(&cluster, "put a/1 -", 1, &["standard input is empty"]);
 }
 
