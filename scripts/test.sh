@@ -18,7 +18,7 @@ tier_test() {
 }
 
 tier_test_more() {
-    beside    programs         30 install_programs etcd-release.sh seaweedfs-release.sh kubernetes-release.sh runtime-base.sh
+    beside    programs         30 install_programs etcd-release.sh seaweedfs-release.sh rclone-release.sh kubernetes-release.sh runtime-base.sh
     always    build            60 cargo test --locked --no-run
     waiting   previous-release 40 scripts/previous-release.sh
     collect
@@ -46,7 +46,7 @@ tier_test_more() {
 
 # scripts/release-check-parts.sh divides the steps among the jobs of the workflow. A step may rely only on those before the first `collect`.
 tier_release_check() {
-    beside    programs         40 install_programs etcd-release.sh seaweedfs-release.sh kubernetes-release.sh runtime-base.sh
+    beside    programs         40 install_programs etcd-release.sh seaweedfs-release.sh rclone-release.sh kubernetes-release.sh runtime-base.sh
     always    build            60 cargo test --locked --no-run
     waiting   previous-release 40 scripts/previous-release.sh
     collect

@@ -111,6 +111,9 @@ pub async fn list_clusters(
     clusters.retain(|cluster| cluster.end().is_some());
     clusters.sort_by_cached_key(|cluster| cluster.first().map(|first| (first.time_ms, line_of(&cluster.id))));
     match clusters.is_empty() {
+        true if archive.is_object().await => {
+            Err(RestoreError::OneObject { location: archive.location().to_string() })
+        }
         true => Err(RestoreError::Empty { location: archive.location().to_string() }),
         false => select(clusters, only),
     }

@@ -21,6 +21,11 @@ pub enum RestoreError {
     Archive(#[from] ArchiveError),
     #[error("{location} has no backup: give the same URL as in --backup-to")]
     Empty { location: String },
+    #[error(
+        "{location} is one file, not an archive: give the URL of its archive, or read the file from standard input, as in \
+         `aws s3 cp {location} - | vaultdb backup verify -`"
+    )]
+    OneObject { location: String },
     #[error("the archive has nothing of cluster {asked}, only of {}", found.join(", "))]
     OtherCluster { asked: String, found: Vec<String> },
     #[error("several timelines may have {target}, and the archive does not tell which one you mean. Pass one of:\n{}", found.join("\n"))]

@@ -1,11 +1,12 @@
 //! An opened archive: its clusters and their objects.
 
 use std::future::{ready, Future};
-use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
+use futures::stream::{iter, once, BoxStream, Stream, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt};
@@ -16,13 +17,15 @@ use vaultdb_kv::{unix_ms, Revision};
 
 use super::cause::{cause, is_locked};
 use super::location::{Access, Location};
+use super::transport::RETRY_TIME_MAX;
+use super::variables::Variables;
 use super::{directory, s3};
 use crate::catalog::Catalog;
 use crate::error::ArchiveError;
 use crate::line::cluster_of;
 use crate::object::{Folder, Object};
 
-/// Longest wait for one step of the store, with its retries and without a `RetryPolicy`. Only a directory that hangs gets here.
+/// Longest wait for one step of the store, besides its retries. Only a directory that hangs gets here.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 /// Objects in one listing: a year with a segment every 10 s. They take 48 bytes of memory each.
 const OBJECTS_MAX: usize = 4_000_000;
@@ -34,7 +37,11 @@ const WRITE_CHECK: &str = "vaultdb-write-check";
 pub struct Archive {
     pub(super) store: Arc<dyn ObjectStore>,
     location: Arc<Location>,
+    /// This is set if `store` is a directory.
+    root: Option<PathBuf>,
     pub(super) step_timeout: Duration,
+    /// Whether the store has refused to write "only if absent".
+    pub(super) lacks_conditions: Arc<AtomicBool>,
 }
 
 /// Numbers of objects.
@@ -48,31 +55,45 @@ pub(crate) struct Deletion {
 impl Archive {
     /// Sends no request. Blocks while it opens a directory or reads the system's certificates.
     pub fn open(location: &Location, access: Access) -> Result<Self, ArchiveError> {
-        Self::open_with(location, access, &s3::environment())
+        Self::open_with(location, access, &Variables::of_process())
     }
 
     pub(super) fn open_with(
         location: &Location,
         access: Access,
-        variables: &s3::Variables,
+        variables: &Variables,
     ) -> Result<Self, ArchiveError> {
-        let store: Arc<dyn ObjectStore> = match location {
+        Ok(match location {
             Location::S3 { bucket, prefix } => {
-                Arc::new(PrefixStore::new(s3::connect(bucket, variables, access)?, prefix.clone()))
+                let store = PrefixStore::new(s3::connect(bucket, variables, access)?, prefix.clone());
+                Self {
+                    step_timeout: STEP_TIMEOUT + RETRY_TIME_MAX,
+                    ..Self::in_store(Arc::new(store), location.clone())
+                }
             }
             Location::Directory(path) => {
-                let opened = directory::open(path, access.creates);
-                Arc::new(opened.map_err(|error| failed("open", location, cause(&error)))?)
+                let store = directory::open(path, access.creates)
+                    .map_err(|error| failed("open", location, cause(&error)))?;
+                Self { root: Some(path.clone()), ..Self::in_store(Arc::new(store), location.clone()) }
             }
-        };
-        let step_timeout =
-            STEP_TIMEOUT + access.retry_policy.map_or(Duration::ZERO, |retry_policy| retry_policy.time_max);
-        Ok(Self { step_timeout, ..Self::in_store(store, location.clone()) })
+        })
     }
 
     /// An archive that has all of `store`.
     pub fn in_store(store: Arc<dyn ObjectStore>, location: Location) -> Self {
-        Self { store, location: Arc::new(location), step_timeout: STEP_TIMEOUT }
+        Self {
+            store,
+            location: location.into(),
+            root: None,
+            step_timeout: STEP_TIMEOUT,
+            lacks_conditions: Arc::default(),
+        }
+    }
+
+    /// Returns whether the location names one object in a bucket. Some stores report a folder as an empty object.
+    pub(crate) async fn is_object(&self) -> bool {
+        matches!(*self.location, Location::S3 { .. })
+            && self.step("read", self.store.head(&Path::ROOT)).await.is_ok_and(|found| found.size > 0)
     }
 
     pub fn location(&self) -> &Location {
@@ -86,9 +107,23 @@ impl Archive {
 
     /// The folders of all lines of history, which may be empty. The `cluster_id` of the other methods is such a folder.
     pub(crate) async fn cluster_folders(&self) -> Result<Vec<String>, ArchiveError> {
-        let listed = self.step("list", self.store.list_with_delimiter(None)).await?;
-        let names = listed.common_prefixes.iter().map(Path::to_string);
-        Ok(names.filter(|name| is_cluster_id(cluster_of(name))).collect())
+        let mut names = match self.root.clone() {
+            Some(root) => {
+                let names =
+                    spawn_blocking(move || directory::list(&root, |name, _| Ok(Some(name.to_owned()))));
+                self.step("list", async { names.await? }).await?
+            }
+            None => Vec::from_iter(
+                self.step("list", self.store.list_with_delimiter(None))
+                    .await?
+                    .common_prefixes
+                    .iter()
+                    .map(Path::to_string),
+            ),
+        };
+        names.retain(|name| is_cluster_id(cluster_of(name)));
+        names.sort_unstable();
+        Ok(names)
     }
 
     /// Checks that a cluster may write here, and returns whether it or a related one has a full backup here. A new, empty cluster must
@@ -151,6 +186,19 @@ impl Archive {
         folder: Folder,
         from: Revision,
     ) -> BoxStream<'static, object_store::Result<Object>> {
+        if let Some(cluster) = self.root.as_ref().map(|root| root.join(cluster_id)) {
+            let objects =
+                async move { spawn_blocking(move || directory::objects(&cluster, folder, from)).await? };
+            let failed = |error: std::io::Error| object_store::Error::Generic {
+                store: "directory",
+                source: error.into(),
+            };
+            return once(objects)
+                .map_err(failed)
+                .map_ok(|objects| iter(objects).map(Ok))
+                .try_flatten()
+                .boxed();
+        }
         let (prefix, cluster) = (path(cluster_id, folder.name()), format!("{cluster_id}/"));
         let listed = self.store.list_with_offset(Some(&prefix), &path(cluster_id, folder.offset(from)));
         let parsed = listed.try_filter_map(move |found| {
@@ -185,13 +233,10 @@ impl Archive {
 
     /// Removes unfinished files from a directory. In S3, a lifecycle rule of the bucket does that.
     pub(crate) async fn remove_abandoned(&self, cluster_id: &str) -> Result<(), ArchiveError> {
-        let Location::Directory(root) = &*self.location else { return Ok(()) };
+        let Some(root) = &self.root else { return Ok(()) };
         for folder in [Folder::Full, Folder::Changes] {
             let cluster = root.join(cluster_id);
-            let removal = spawn_blocking(move || match directory::remove_abandoned(&cluster, folder) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                done => done,
-            });
+            let removal = spawn_blocking(move || directory::remove_abandoned(&cluster, folder));
             self.step("delete from", async { removal.await? }).await?;
         }
         Ok(())

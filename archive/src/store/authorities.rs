@@ -12,15 +12,37 @@ use rustls::ClientConfig;
 use vaultdb_client::tls::trust_other_system;
 use vaultdb_kv::units::parse_duration;
 
+use super::variables::Variables;
+
 /// A bundle of all public authorities has a quarter of a mebibyte.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Authorities(Arc<ClientConfig>);
 
 impl Authorities {
-    /// Blocks.
-    pub fn read(path: &str) -> Result<Self, String> {
+    /// `AWS_CA_BUNDLE` replaces the authorities of the system, as in Amazon's tools. So does `SSL_CERT_FILE`. This blocks.
+    pub fn named_by(variables: &Variables) -> Result<Option<Self>, String> {
+        let needs_none =
+            variables.has_keys() && variables.endpoint("S3").is_some_and(|url| url.starts_with("http:"));
+        // The client of object_store reads these, too. It is left with what it alone can add or skip.
+        let has_more = variables.get("SSL_CERT_DIR").or(variables.get("AWS_PROXY_CA_CERTIFICATE")).is_some();
+        match variables.get("AWS_CA_BUNDLE") {
+            _ if needs_none || variables.is_on("AWS_ALLOW_INVALID_CERTIFICATES") => Ok(None),
+            Some(pem) if pem.contains("-----BEGIN") => {
+                Err("AWS_CA_BUNDLE must be the name of a file, not its content".into())
+            }
+            Some(path) => {
+                Self::read(path).map(Some).map_err(|error| format!("AWS_CA_BUNDLE: {path}: {error}"))
+            }
+            None => Ok(variables
+                .get("SSL_CERT_FILE")
+                .filter(|_| !has_more)
+                .and_then(|path| Self::read(path).ok())),
+        }
+    }
+
+    fn read(path: &str) -> Result<Self, String> {
         let mut pem = Vec::new();
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut pem));
         if read.map_err(|error| error.to_string())? as u64 > FILE_BYTES_MAX {

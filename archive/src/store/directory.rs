@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use object_store::local::LocalFileSystem;
+use vaultdb_kv::Revision;
 
 use crate::object::{Folder, Object};
 
@@ -25,20 +26,46 @@ pub(super) fn open(path: &Path, creates: bool) -> io::Result<LocalFileSystem> {
     Ok(LocalFileSystem::new_with_prefix(path).map_err(io::Error::other)?.with_fsync(true))
 }
 
+/// Returns what `parse` makes of the entries of a folder, which may be missing. object_store would fail at the odd name of a stranger.
+pub(super) fn list<T>(
+    folder: &Path,
+    parse: impl Fn(&str, &Path) -> io::Result<Option<T>>,
+) -> io::Result<Vec<T>> {
+    let is_gone =
+        |error: &io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+    let entries = match fs::read_dir(folder) {
+        Err(error) if is_gone(&error) => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let parsed = entries.map(|entry| {
+        entry.and_then(|entry| match parse(&entry.file_name().to_string_lossy(), &entry.path()) {
+            // The retention may delete a file at any time.
+            Err(error) if is_gone(&error) => Ok(None),
+            parsed => parsed,
+        })
+    });
+    parsed.filter_map(Result::transpose).collect()
+}
+
+/// Returns the objects that end at the revision `from` or later.
+pub(super) fn objects(cluster: &Path, folder: Folder, from: Revision) -> io::Result<Vec<Object>> {
+    list(&cluster.join(folder.name()), |name, path| {
+        let object =
+            Object::parse(&format!("{}/{name}", folder.name()), 0).filter(|object| object.revision >= from);
+        object.map(|object| Ok(Object { bytes: path.metadata()?.len(), ..object })).transpose()
+    })
+}
+
 /// Removes what killed writers have left in a folder of a cluster: files with the name of an object, `#` and a number.
 pub(super) fn remove_abandoned(cluster: &Path, folder: Folder) -> io::Result<()> {
-    for entry in fs::read_dir(cluster.join(folder.name()))? {
-        let entry = entry?;
-        let name = format!("{}/{}", folder.name(), entry.file_name().to_string_lossy());
-        let Some((name, number)) = name.split_once('#') else { continue };
-        if Object::parse(name, 0).is_some()
+    let remove = |name: &str, path: &Path| {
+        let Some((name, number)) = name.split_once('#') else { return Ok(None) };
+        let is_abandoned = Object::parse(&format!("{}/{name}", folder.name()), 0).is_some()
             && number.parse::<u64>().is_ok()
-            && entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= ABANDONED_AFTER)
-        {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
+            && path.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= ABANDONED_AFTER);
+        is_abandoned.then(|| fs::remove_file(path)).transpose()
+    };
+    list(&cluster.join(folder.name()), remove).map(drop)
 }
 
 #[cfg(test)]

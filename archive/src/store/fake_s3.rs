@@ -37,6 +37,8 @@ pub enum Quirk {
     /// Closes the connection after this many bytes of the body.
     BreaksAfter(usize),
     OmitsToken,
+    /// Carries the request out, and responds as to a repetition of it.
+    LosesAnswer,
     /// With this body, as a source of credentials does.
     Answers(String),
 }
@@ -91,6 +93,10 @@ fn serve(socket: impl Read + Write, bucket: &Mutex<Bucket>) -> io::Result<()> {
         Some(Quirk::Refuses(status, code)) => refusal(status, code),
         Some(Quirk::Answers(ref text)) => (200, String::new(), text.clone().into()),
         _ if !is_signed(&request) => refusal(403, "SignatureDoesNotMatch"),
+        Some(Quirk::LosesAnswer) => {
+            bucket.answer(request, true);
+            refusal(404, "NoSuchUpload")
+        }
         _ => bucket.answer(request, !matches!(quirk, Some(Quirk::OmitsToken))),
     };
     drop(bucket);
@@ -213,14 +219,17 @@ impl Bucket {
     }
 
     fn listing(&self, query: &BTreeMap<String, String>, has_tokens: bool) -> String {
-        let after = query.get("continuation-token").or(query.get("start-after"));
+        let token = query.get("continuation-token").map(|token| BASE64_STANDARD.decode(token).unwrap());
+        let continued = token.map(|key| String::from_utf8(key).unwrap());
+        let after = continued.as_ref().or(query.get("start-after"));
         let mut keys =
             self.objects.keys().filter(|key| key.starts_with(&query["prefix"]) && Some(*key) > after);
         let page: Vec<_> = keys.by_ref().take(PAGE).collect();
         let is_truncated = keys.next().is_some();
         let mut text = format!("<ListBucketResult><IsTruncated>{is_truncated}</IsTruncated>");
         if is_truncated && has_tokens {
-            text += &format!("<NextContinuationToken>{}</NextContinuationToken>", page[PAGE - 1]);
+            let token = BASE64_STANDARD.encode(page[PAGE - 1]);
+            text += &format!("<NextContinuationToken>{token}</NextContinuationToken>");
         }
         for key in page {
             let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";

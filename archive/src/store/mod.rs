@@ -5,16 +5,19 @@
 mod archive;
 mod authorities;
 mod cause;
+mod credentials;
 mod directory;
 mod download;
 #[cfg(test)]
 mod fake_s3;
+mod listing;
 mod location;
 mod reader;
 mod s3;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod variables;
 mod writer;
 
 pub use archive::Archive;

@@ -4,6 +4,8 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use super::fake_s3::{FakeS3, Quirk, PAGE, SECRET_KEY};
 use super::location::{Access, Location};
 use super::reader::ObjectReader;
 use super::transport::RetryPolicy;
+use super::variables::Variables;
 use super::writer::ObjectWriter;
 use crate::encryption::{Identities, Recipients};
 use crate::error::ArchiveError;
@@ -46,7 +49,8 @@ fn open(
         ("AWS_PROXY_URL", &s3.url),
         ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
     ];
-    let variables = variables.iter().chain(more).map(|&(name, value)| (name.into(), value.into())).collect();
+    let variables = variables.iter().chain(more).map(|&(name, value)| (name.into(), value.into()));
+    let variables = Variables::new(BTreeMap::from_iter(variables).into_iter());
     let location = Location::parse("s3://bucket/vault").unwrap();
     Archive::open_with(
         &location,
@@ -113,6 +117,7 @@ async fn each_attempt_is_signed_with_the_keys_of_that_moment() {
     let s3 = FakeS3::start(None);
     let mut is_renewed = false;
     s3.follow(move |request| match request.headers.get("x-amz-security-token") {
+        None if request.headers["authorization"] != "of the container" => Some(Quirk::Refuses(401, "NoToken")),
         None => Some(Quirk::Answers(format!(
             r#"{{"AccessKeyId":"a","SecretAccessKey":"{SECRET_KEY}","Token":"{is_renewed}","Expiration":"2020-01-01T00:00:00Z"}}"#
         ))),
@@ -123,10 +128,80 @@ async fn each_attempt_is_signed_with_the_keys_of_that_moment() {
         ("AWS_ACCESS_KEY_ID", ""),
         ("AWS_SECRET_ACCESS_KEY", ""),
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &s3.url),
-        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "/dev/null"),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN", "of the container"),
         ("AWS_METADATA_ENDPOINT", &s3.url),
     ];
     write(&open(&s3, None, &role).unwrap(), full(1, 1), 1).await.unwrap();
+    s3.follow(|_| Some(Quirk::Refuses(404, "NoRole")));
+    let refused = open(&s3, None, &role).unwrap().cluster_folders().await.unwrap_err().to_string();
+    assert!(refused.ends_with("cannot get the credentials of the role: NoRole: no"), "{refused}");
+}
+
+#[test]
+fn a_variable_that_cannot_be_obeyed_is_refused_by_name() {
+    let s3 = FakeS3::start(None);
+    for (variables, named) in [
+        ("AWS_ENDPOINT_URL=localhost:1", "AWS_ENDPOINT_URL must"),
+        ("AWS_ENDPOINT_URL_S3=http://a:b@[::1]", "without a user"),
+        ("AWS_REGION=a\nb", "AWS_REGION"),
+        ("AWS_USE_FIPS_ENDPOINT=true", "AWS_USE_FIPS_ENDPOINT"),
+        (
+            "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=1 AWS_ENDPOINT_URL=http://bucket-2.localhost",
+            "begin with the bucket",
+        ),
+        ("AWS_ACCESS_KEY_ID= AWS_PROFILE=a", "AWS_PROFILE"),
+        ("AWS_ACCESS_KEY_ID= AWS_ROLE_ARN=a", "AWS_WEB_IDENTITY_TOKEN_FILE"),
+        ("AWS_ACCESS_KEY_ID= AWS_ROLE_ARN=a AWS_WEB_IDENTITY_TOKEN_FILE=b", "AWS_ENDPOINT_URL_STS"),
+        ("AWS_ACCESS_KEY_ID= AWS_CONTAINER_CREDENTIALS_FULL_URI=http://192.0.2.1", "needs https"),
+        ("AWS_ACCESS_KEY_ID= AWS_EC2_METADATA_DISABLED=true", "AWS_EC2_METADATA_DISABLED"),
+    ] {
+        let variables = Vec::from_iter(variables.split(' ').filter_map(|pair| pair.split_once('=')));
+        assert!(open(&s3, None, &variables).unwrap_err().to_string().contains(named), "{named}");
+    }
+    let without_keys =
+        Variables::new([("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI".into(), "/a".into())].into_iter());
+    let refused = Archive::open_with(&Location::parse("s3://b").unwrap(), Access::default(), &without_keys);
+    assert!(refused.unwrap_err().to_string().contains("--backup-machine-credentials"));
+}
+
+#[tokio::test]
+async fn a_node_sends_no_part_and_no_object_twice_without_need() {
+    let (s3, mut faults, mut conditions) = (FakeS3::start(None), 0..8, 0);
+    s3.follow(move |request| {
+        conditions += usize::from(request.headers.contains_key("if-none-match"));
+        match request.query.get("partNumber") {
+            Some(number) if number == "2" => faults.next().map(|_| Quirk::Refuses(400, "RequestTimeout")),
+            None if request.headers.contains_key("if-none-match") && conditions == 1 => {
+                Some(Quirk::Refuses(501, "NotImplemented"))
+            }
+            _ if conditions > 1 => Some(Quirk::Refuses(403, "AskedAgain")),
+            _ => (request.method == "POST" && request.query.contains_key("uploadId"))
+                .then_some(Quirk::LosesAnswer),
+        }
+    });
+    let archive = open(&s3, None, &[]).unwrap();
+    for (revision, bytes) in [(1, 1), (2, 1), (3, 9 * MIB)] {
+        let object = write(&archive, full(revision, 1), bytes).await.unwrap();
+        assert!(read(&archive, &object).await.unwrap() == content(bytes));
+    }
+}
+
+#[tokio::test]
+async fn names_of_strangers_are_ignored() {
+    let (s3, folder) = (FakeS3::start(None), tempfile::tempdir().unwrap());
+    let directory = Archive::open(&Location::Directory(folder.path().into()), Access::default()).unwrap();
+    std::fs::create_dir_all(folder.path().join("c/full")).unwrap();
+    for name in ["/a", "a\r", "a&#13;", "a&#x1;", "a/../b"] {
+        s3.bucket.lock().objects.insert(format!("vault/c/full/{name}"), Vec::new());
+    }
+    for name in [&b"Icon\r"[..], b"c/full/\xdc"] {
+        std::fs::write(folder.path().join(OsStr::from_bytes(name)), "").unwrap();
+    }
+    for archive in [open(&s3, None, &[]).unwrap(), directory] {
+        let object = write(&archive, full(1, 1), 1).await.unwrap();
+        assert_eq!(archive.list(CLUSTER, Folder::Full, 0).await, Ok(vec![object]));
+        assert_eq!(archive.cluster_folders().await, Ok(Vec::new()));
+    }
 }
 
 #[tokio::test]
@@ -154,6 +229,13 @@ async fn a_truncated_listing_is_continued_or_refused() {
     s3.follow(|_| Some(Quirk::OmitsToken));
     for error in [archive.list(CLUSTER, Folder::Full, 0).await.err(), archive.cluster_folders().await.err()] {
         assert!(error.is_some_and(|error| error.to_string().contains("without a NextContinuationToken")));
+    }
+    for page in [
+        "<html></html>",
+        "<ListBucketResult><IsTruncated xmlns=\"\"> True</IsTruncated><NextContinuationToken/>",
+    ] {
+        s3.follow(|_| Some(Quirk::Answers(page.into())));
+        assert!(archive.cluster_folders().await.is_err(), "{page}");
     }
 }
 

@@ -3,6 +3,8 @@
 //! Invariant: the object appears only in [`ObjectWriter::finish`]. The parts of one that is dropped before are discarded.
 
 use std::collections::VecDeque;
+use std::future::{ready, Future};
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -118,12 +120,7 @@ impl ObjectWriter {
             upload.send_part(upload.unsent_bytes).await?;
         }
         upload.wait_for_part().await?;
-        match &mut upload.multipart {
-            Some(multipart) => {
-                upload.archive.step(WRITE, multipart.complete()).await?;
-            }
-            None => upload.put().await?,
-        }
+        upload.publish().await?;
         // The upload is complete, so dropping it must not abort it.
         upload.multipart = None;
         Ok(upload.object)
@@ -168,27 +165,37 @@ impl Upload {
         self.sending.join_next().await.map_or(Ok(()), |sent| sent.expect("sending does not panic"))
     }
 
+    /// Makes the object appear.
+    async fn publish(&mut self) -> Result<(), ArchiveError> {
+        let archive = self.archive.clone();
+        let Some(multipart) = &mut self.multipart else { return archive.step(WRITE, self.put()).await };
+        let Err(error) = archive.step(WRITE, multipart.complete()).await else { return Ok(()) };
+        // If a response is lost, S3 no longer knows the upload that it has completed. In a directory, the name may not be durable.
+        let is_s3 = matches!(archive.location(), Location::S3 { .. });
+        (is_s3 && archive.step(WRITE, self.is_listed()).await == Ok(true)).then_some(()).ok_or(error)
+    }
+
     /// Writes a small object with one request.
-    async fn put(&mut self) -> Result<(), ArchiveError> {
-        let payload = self.take(self.unsent_bytes);
-        let path = self.path();
-        let archive = &self.archive;
-        let cluster_id = &self.cluster_id;
-        let object = self.object;
-        let put = async {
-            match archive.store.put_opts(&path, payload.clone(), PutMode::Create.into()).await {
+    async fn put(&mut self) -> Result<(), Error> {
+        let (payload, path) = (self.take(self.unsent_bytes), self.path());
+        let Archive { store, lacks_conditions, .. } = self.archive.clone();
+        if !lacks_conditions.load(Relaxed) {
+            match store.put_opts(&path, payload.clone(), PutMode::Create.into()).await {
                 // S3 also responds so if a concurrent request is in the way, which may still fail. So a listing must show the object.
                 Err(error @ Error::AlreadyExists { .. }) => {
-                    let names = archive.names(cluster_id, object.folder(), object.revision);
-                    let exists = names
-                        .try_any(|found| async move { Object { bytes: object.bytes, ..found } == object });
-                    exists.await?.then_some(()).ok_or(error)
+                    return self.is_listed().await?.then_some(()).ok_or(error)
                 }
-                Err(error) if lacks_conditions(&error) => archive.store.put(&path, payload).await.map(drop),
-                done => done.map(drop),
+                Err(error) if refuses_conditions(&error) => lacks_conditions.store(true, Relaxed),
+                done => return done.map(drop),
             }
-        };
-        archive.step(WRITE, put).await
+        }
+        store.put(&path, payload).await.map(drop)
+    }
+
+    fn is_listed(&self) -> impl Future<Output = Result<bool, Error>> {
+        let object = self.object;
+        let names = self.archive.names(&self.cluster_id, object.folder(), object.revision);
+        names.try_any(move |found| ready(Object { bytes: object.bytes, ..found } == object))
     }
 
     /// Takes the first `bytes` of the unsent data.
@@ -247,7 +254,7 @@ async fn begin_multipart(archive: &Archive, path: Path) -> Result<Box<dyn Multip
 
 /// Returns whether the error means that the store cannot write "only if absent". That is true of a server without `If-None-Match`, and of a
 /// file system without hard links.
-fn lacks_conditions(error: &Error) -> bool {
+fn refuses_conditions(error: &Error) -> bool {
     let cause = cause(error);
     matches!(error, Error::NotImplemented { .. })
         || [

@@ -15,9 +15,11 @@ use serde_json::{json, Value};
 
 use self::archive::{printed, rfc_3339, Archive};
 use crate::faults::nemesis;
+use crate::support::commands::{client, fails, succeeds};
 use crate::support::dice::seed;
 use crate::support::ledger::{now_ms, read_state, Writers};
-use crate::support::seaweedfs::SeaweedFs;
+use crate::support::rclone::Rclone;
+use crate::support::seaweedfs::{SeaweedFs, BUCKET};
 use crate::support::{eventually, skip, Cluster, Dice, Plan, Request, SmallDisk};
 
 const ARCHIVED_LIMIT: Duration = Duration::from_secs(90);
@@ -188,6 +190,38 @@ fn s3_encrypted_upload_in_parts_survives_a_kill() {
         restored.list(0, "linearizable").1 == cluster.list(0, "linearizable").1,
         "the restored keys differ"
     );
+}
+
+#[test]
+fn rclone_keeps_an_archive_beside_the_files_of_others() {
+    let Some(server) = Rclone::start() else { return };
+    let archive = Archive { url: format!("s3://{BUCKET}/shop"), variables: server.variables() };
+    let mut cluster = Cluster::start_plan(&archive.one_node());
+    let writers = Writers::start(&cluster.ports(), seed());
+    writers.wait_writes(50);
+    wait_archived(&cluster);
+    fs::write(server.bucket().join("shop/Icon\r"), "").unwrap();
+    cluster.kill9(0);
+    cluster.restart(0);
+    writers.wait_writes(50);
+    let ledger = writers.stop();
+    wait_archived(&cluster);
+    archive.check_newest(&ledger);
+
+    // These values need an upload in parts.
+    for number in 0..10 {
+        let mut value = vec![0; 1 << 20];
+        fastrand::fill(&mut value);
+        assert_eq!(cluster.ask(0, &Request::put(format!("/v1/kv/large/{number}"), value)).status, 200);
+    }
+    let backup = |action: &str, url: &str| {
+        let mut command = client(&cluster, &["backup", action, url]);
+        command.envs(server.variables());
+        command
+    };
+    let saved = String::from_utf8(succeeds(&mut backup("save", &archive.url))).unwrap();
+    archive.verify();
+    fails(&mut backup("verify", saved.split(' ').next().unwrap()), 1, &["is one file", "standard input"]);
 }
 
 #[test]

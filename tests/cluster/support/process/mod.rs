@@ -9,6 +9,7 @@ pub mod links;
 pub mod node;
 pub mod page;
 pub mod ports;
+pub mod rclone;
 pub mod seaweedfs;
 pub mod small_disk;
 pub mod snapshots;

@@ -16,14 +16,14 @@ use crate::support::ports;
 use crate::support::wait::{eventually, skip};
 
 pub const BUCKET: &str = "backups";
-const KEY_ID: &str = "test-key-id";
-const SECRET_KEY: &str = "test-secret-key";
-const START_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const KEY_ID: &str = "test-key-id";
+pub(super) const SECRET_KEY: &str = "test-secret-key";
+pub(super) const START_LIMIT: Duration = Duration::from_secs(60);
 const LISTED_MAX: usize = 100_000;
 const LOG_TAIL_LINES: usize = 20;
 
 /// A program that is killed when this is dropped.
-struct Running(Child);
+pub(super) struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -62,18 +62,30 @@ pub struct SeaweedFs {
     dir: TempDir,
 }
 
+/// Runs the script that installs a program, and returns its path.
+pub(super) fn install(script: &str, program: &str) -> Result<PathBuf, String> {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts").join(script);
+    let output = Command::new(script).stdin(Stdio::null()).output().unwrap();
+    let last = |bytes| String::from_utf8_lossy(bytes).lines().last().unwrap_or_default().to_owned();
+    match output.status.success() {
+        true => Ok(Path::new(&last(&output.stdout)).join(program)),
+        false => Err(last(&output.stderr)),
+    }
+}
+
+/// With these, a node or a command uses the server on this port and looks for no other.
+pub(super) fn variables(port: u16) -> Vec<(&'static str, String)> {
+    vec![
+        ("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{port}")),
+        ("AWS_REGION", "us-east-1".to_owned()),
+        ("AWS_ACCESS_KEY_ID", KEY_ID.to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_KEY.to_owned()),
+    ]
+}
+
 fn program() -> Result<&'static Path, &'static str> {
     static PROGRAM: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let found = PROGRAM.get_or_init(|| {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/seaweedfs-release.sh");
-        let output = Command::new(script).stdin(Stdio::null()).output().unwrap();
-        let last = |bytes| String::from_utf8_lossy(bytes).lines().last().unwrap_or_default().to_owned();
-        match output.status.success() {
-            true => Ok(Path::new(&last(&output.stdout)).join("weed")),
-            false => Err(last(&output.stderr)),
-        }
-    });
-    found.as_deref().map_err(String::as_str)
+    PROGRAM.get_or_init(|| install("seaweedfs-release.sh", "weed")).as_deref().map_err(String::as_str)
 }
 
 impl SeaweedFs {
@@ -145,14 +157,8 @@ impl SeaweedFs {
         format!("s3://{BUCKET}/{prefix}")
     }
 
-    /// With these, a node or a command uses this server and looks for no other.
     pub fn variables(&self) -> Vec<(&'static str, String)> {
-        vec![
-            ("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{}", self.s3.http)),
-            ("AWS_REGION", "us-east-1".to_owned()),
-            ("AWS_ACCESS_KEY_ID", KEY_ID.to_owned()),
-            ("AWS_SECRET_ACCESS_KEY", SECRET_KEY.to_owned()),
-        ]
+        variables(self.s3.http)
     }
 
     /// What the store itself knows of each object below a prefix of [`BUCKET`]: `FullPath`, `FileSize`, `Extended`.
