@@ -13,6 +13,9 @@ use tokio::signal::unix::{self, SignalKind};
 /// As in shells, the exit code after a fatal signal is this number plus that of the signal.
 pub const EXIT_SIGNALLED: i32 = 128;
 
+/// People and service managers end a command with these.
+pub const ENDING_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
+
 /// The handlers of [`obey_as_first_process`] end the process only until [`Signals::catch`] takes the signals over.
 static ARE_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| AtomicBool::new(true).into());
 
@@ -25,7 +28,7 @@ pub fn unblock_all() {
 /// The first process of a container gets only the signals that it catches. This lets them end it like any other process.
 pub fn obey_as_first_process() -> io::Result<()> {
     if getpid().is_init() {
-        for signal in [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw) {
+        for signal in ENDING_SIGNALS.map(Signal::as_raw) {
             signal_hook::flag::register_conditional_shutdown(
                 signal,
                 EXIT_SIGNALLED + signal,
@@ -34,6 +37,15 @@ pub fn obey_as_first_process() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Ends the process as the signal would have, had it not been caught. A shell stops its script only then.
+pub fn exit_by(signal: Signal) -> ! {
+    if !getpid().is_init() {
+        // This returns only for a signal that does not end a process.
+        let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
+    }
+    std::process::exit(EXIT_SIGNALLED + signal.as_raw())
 }
 
 /// Caught signals. They never have their default effect again.

@@ -12,6 +12,7 @@ use super::file::describe;
 use super::listing;
 use crate::commands::output::{print, remark, Output};
 use crate::commands::progress;
+use crate::commands::signals::{exit_by, Signals, ENDING_SIGNALS};
 use crate::failure::Failure;
 
 /// A node may end a download that is not read for this long.
@@ -45,10 +46,14 @@ pub async fn save(
     if nodes.backup_to().await.is_some_and(|own| is_same_place(&own, &location)) {
         check_begun(&location, access).await?;
     }
-    let saved = upload(location, access, recipients, nodes).await;
+    let mut signals = Signals::catch(ENDING_SIGNALS, []).map_err(Failure::other)?;
+    let saved = tokio::select! {
+        saved = upload(location, access, recipients, nodes) => Ok(saved),
+        signal = signals.next() => Err(signal),
+    };
     // If the store does not respond, the parts of a failed upload have to stay.
     let _ = timeout(DISCARD_WAIT_MAX, wait_for_discards()).await;
-    saved
+    saved.unwrap_or_else(|signal| exit_by(signal))
 }
 
 fn is_same_place(url: &str, location: &Location) -> bool {

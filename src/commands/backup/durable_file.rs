@@ -5,12 +5,14 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{sync_channel, SyncSender};
+use std::sync::mpsc::{sync_channel, SyncSender, TrySendError};
 use std::thread;
 
 use vaultdb_storage::evict_from_page_cache;
 
 use super::input::failed_at;
+use crate::commands::block_on::block_on;
+use crate::commands::signals::{exit_by, Signals, ENDING_SIGNALS};
 use crate::failure::Failure;
 
 /// The file is synced in steps of this size while it grows. One sync at the end would leave the disk idle until then, and would then
@@ -28,6 +30,7 @@ pub(super) fn save_as<T>(
     // A process ID would repeat in containers, where a killed command may have left its file.
     partial.push(format!(".partial-{:016x}", fastrand::u64(..)));
     let partial = PathBuf::from(partial);
+    remove_on_signal(partial.clone())?;
     let out = File::create_new(&partial).map_err(failed_at(file))?;
     let saved = write_durably(file, &out, |out| write(&partial, out)).and_then(|written| {
         fs::rename(&partial, file).map_err(failed_at(file))?;
@@ -40,6 +43,23 @@ pub(super) fn save_as<T>(
         let _ = fs::remove_file(&partial);
     }
     saved
+}
+
+/// Makes a signal remove the file before it ends the process. A part of a backup has keys, too.
+fn remove_on_signal(file: PathBuf) -> Result<(), Failure> {
+    let (sender, is_caught) = sync_channel(1);
+    thread::spawn(move || {
+        block_on::<()>(async {
+            let mut signals = Signals::catch(ENDING_SIGNALS, []).map_err(Failure::other)?;
+            // The receiver waits for this.
+            let _ = sender.send(());
+            let signal = signals.next().await;
+            // The file may have its final name by now.
+            let _ = fs::remove_file(file);
+            exit_by(signal)
+        })
+    });
+    is_caught.recv().map_err(|_| Failure::other("cannot catch signals"))
 }
 
 pub(super) fn parent(file: &Path) -> &Path {
@@ -71,7 +91,7 @@ fn sync_step(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// A file that another thread syncs. A write waits if that thread is more than a step behind.
+/// A file that another thread syncs. A write never waits for that thread, because the node ends a download that is not read.
 pub(super) struct SyncedFile<'f> {
     file: &'f File,
     unsynced_bytes: usize,
@@ -81,7 +101,9 @@ pub(super) struct SyncedFile<'f> {
 impl Write for SyncedFile<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced_bytes >= SYNC_BYTES {
-            self.sync_requests.send(()).map_err(|_| io::Error::other("a sync has failed"))?;
+            if let Err(TrySendError::Disconnected(())) = self.sync_requests.try_send(()) {
+                return Err(io::Error::other("a sync has failed"));
+            }
             self.unsynced_bytes = 0;
         }
         let count = self.file.write(bytes)?;

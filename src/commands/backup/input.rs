@@ -11,7 +11,7 @@ use vaultdb_etcd_data::{is_data_directory, is_database, DataDirectory, Database,
 use vaultdb_kv::backup::Piece;
 use vaultdb_storage::BackupFile;
 
-use crate::commands::backup::packing::Packing;
+use crate::commands::backup::packing::{Packing, FIRST_BYTES};
 use crate::commands::progress;
 use crate::etcd_layout::Layout;
 use crate::failure::Failure;
@@ -70,7 +70,11 @@ impl Input {
             (file, Box::new(opened), bytes)
         };
         let mut magic = Vec::new();
-        reader.by_ref().take(MAGIC_END as u64).read_to_end(&mut magic).map_err(failed_at(name))?;
+        reader
+            .by_ref()
+            .take(MAGIC_END.max(FIRST_BYTES) as u64)
+            .read_to_end(&mut magic)
+            .map_err(failed_at(name))?;
         let is_etcd = is_database(&magic);
         let packing = Packing::of(&magic);
         let is_compressed = is_compressed(&magic);

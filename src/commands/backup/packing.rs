@@ -1,18 +1,23 @@
-//! Recognizes a backup that its owner has compressed or encrypted, so that it is not reported as damaged.
+//! Recognizes a backup that its owner has packed or encrypted, so that it is not reported as damaged.
 
 use std::path::Path;
 
 use crate::failure::Failure;
 
-const AGE: &str = "age -d -i KEY";
-/// Each row has the first bytes of a file, its packing, and the command that unpacks it.
-const PACKINGS: [(&[u8], &str, &str); 6] = [
-    (b"\x1f\x8b", "gzip", "gzip -dc"),
-    (b"\xfd7zXZ", "xz", "xz -dc"),
-    (b"BZh", "bzip2", "bzip2 -dc"),
-    (b"PK\x03\x04", "ZIP", "unzip -p"),
-    (b"age-encryption.org/", "age", AGE),
-    (b"-----BEGIN AGE ", "age", AGE),
+const AGE: &str = "age -d -i KEY FILE > BACKUP";
+const TAR_MAGIC: &[u8] = b"ustar";
+const TAR_MAGIC_OFFSET: usize = 257;
+/// No packing needs more of a file's beginning.
+pub const FIRST_BYTES: usize = TAR_MAGIC_OFFSET + TAR_MAGIC.len();
+/// Each row has an offset, the bytes that a file has there, its packing, and the command that unpacks it.
+const PACKINGS: [(usize, &[u8], &str, &str); 7] = [
+    (0, b"\x1f\x8b", "gzip", "gzip -dc FILE > BACKUP"),
+    (0, b"\xfd7zXZ", "xz", "xz -dc FILE > BACKUP"),
+    (0, b"BZh", "bzip2", "bzip2 -dc FILE > BACKUP"),
+    (0, b"PK\x03\x04", "ZIP", "unzip FILE"),
+    (0, b"age-encryption.org/", "age", AGE),
+    (0, b"-----BEGIN AGE ", "age", AGE),
+    (TAR_MAGIC_OFFSET, TAR_MAGIC, "tar", "tar -xf FILE"),
 ];
 const ZSTD_MAGIC: &[u8] = b"\x28\xb5\x2f\xfd";
 /// The command `zstd` sets this bit after the magic, and an archive does not (RFC 8878, section 3.1.1.1.1.5).
@@ -25,21 +30,17 @@ impl Packing {
     pub fn of(first_bytes: &[u8]) -> Self {
         if matches!(first_bytes.strip_prefix(ZSTD_MAGIC), Some([flags, ..]) if flags & ZSTD_CHECKSUM_FLAG != 0)
         {
-            return Self(Some(("zstd", "zstd -dc")));
+            return Self(Some(("zstd", "zstd -dc FILE > BACKUP")));
         }
-        Self(
-            PACKINGS
-                .into_iter()
-                .find_map(|(magic, name, command)| first_bytes.starts_with(magic).then_some((name, command))),
-        )
+        let has =
+            |offset, magic| first_bytes.get(offset..).is_some_and(|rest: &[u8]| rest.starts_with(magic));
+        let found = PACKINGS.into_iter().find(|(offset, magic, ..)| has(*offset, *magic));
+        Self(found.map(|(.., name, command)| (name, command)))
     }
 
     /// Replaces the failure to read a packed file. The read is tried first, because it succeeds for a small file from `zstd`.
     pub fn explain(self, file: &Path, failure: Failure) -> Failure {
         let Some((name, command)) = self.0 else { return failure };
-        Failure::Other(format!(
-            "{} is packed with {name}: unpack it first, with `{command} FILE > BACKUP`",
-            file.display()
-        ))
+        Failure::Other(format!("{} is packed with {name}: unpack it first, with `{command}`", file.display()))
     }
 }

@@ -110,6 +110,26 @@ fn lease_ids(cluster: &Cluster) -> Vec<Value> {
 }
 
 #[test]
+fn the_restored_lease_of_a_write_ends_with_its_key() {
+    let mut cluster = prepare();
+    start_archiving(&mut cluster, &[]);
+    cluster.put(0, "in-full-backup", "v", "ttl=1h");
+    wait_archived(&cluster);
+    succeeds(&mut backup(&cluster, "save", &["--from", &format!("127.0.0.1:{}", cluster.ports()[0])]));
+    cluster.put(0, "in-segment", "v", "ttl=1h");
+    wait_archived(&cluster);
+    cluster.kill9(0);
+
+    succeeds(&mut restore(&cluster, &[]));
+    start_archiving(&mut cluster, &[]);
+    assert_eq!(lease_ids(&cluster).len(), 2);
+    for key in ["in-full-backup", "in-segment"] {
+        cluster.must_put(0, key, "permanent");
+    }
+    assert_eq!(lease_ids(&cluster).len(), 0);
+}
+
+#[test]
 fn a_moment_is_restored_with_its_leases_and_the_new_cluster_continues_the_archive() {
     let mut cluster = prepare();
     start_archiving(&mut cluster, &[]);

@@ -31,7 +31,7 @@ fn keys_and_values_keep_every_byte() {
             command
         };
         let encoded: String = key.iter().map(|byte| format!("%{byte:02X}")).collect();
-        for value in [&all[..], b"", b"line\n"] {
+        for value in [&b""[..], &all, b"line\n"] {
             succeeds(command("put").arg("-").stdin(input(value)));
             fails(command("put").stdin(input("unasked")), 2, &["the value is missing"]);
             let stored = cluster.get(0, &encoded, "");

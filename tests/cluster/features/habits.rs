@@ -2,9 +2,11 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::Command;
+
+use rustix::process::{kill_process, Pid, Signal};
 
 use crate::support::commands::{client, fails, output_of, succeeds};
 use crate::support::{vaultdb, Cluster, Plan};
@@ -73,7 +75,10 @@ fn a_file_system_without_hard_links_is_refused_only_for_a_new_node() {
 fn a_packed_backup_is_not_called_damaged() {
     let dir = tempfile::tempdir().unwrap();
     // The frame of zstd has the window of 2 MiB with which its command packs a large file.
-    let packed: [(&[u8], _); 3] = [
+    let tar = [&[0; 257][..], b"ustar"].concat();
+    let packed: [(&[u8], _); 5] = [
+        (&tar, "tar -xf"),
+        (b"PK\x03\x04", "`unzip FILE`"),
         (b"\x1f\x8b\x08", "gzip -dc"),
         (b"\x28\xb5\x2f\xfd\x04\x58", "zstd -dc"),
         (b"age-encryption.org/v1\n", "age -d"),
@@ -84,4 +89,18 @@ fn a_packed_backup_is_not_called_damaged() {
             fails(vaultdb().args(words.split(' ')).current_dir(dir.path()), 1, &["is packed with", advice]);
         }
     }
+}
+
+#[test]
+fn an_interrupted_backup_leaves_no_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut command = vaultdb();
+    command.args(["backup", "save", "file", "--from", &silent.local_addr().unwrap().to_string()]);
+    let mut save = command.current_dir(dir.path()).spawn().unwrap();
+    let _connection = silent.accept().unwrap();
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    kill_process(Pid::from_child(&save), Signal::TERM).unwrap();
+    assert_eq!(save.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
