@@ -17,9 +17,20 @@ pub fn make_room_to_start(data_dir: &Path, settings: &DiskSettings) -> io::Resul
     let volume = measure_volume(data_dir)?;
     let kept_bytes = ballast_at_start(settings, volume);
     if kept_bytes < volume.ballast_bytes {
-        Ballast::of(data_dir).resize(kept_bytes)?;
-        let released = show_size(volume.ballast_bytes - kept_bytes);
-        log::warn!("disk: the disk is full, so this start has released {released} of the ballast file");
+        let resized = Ballast::of(data_dir).resize(kept_bytes);
+        let after = measure_volume(data_dir)?;
+        // On btrfs, the part that stays is allocated anew, which may fail after the release has worked.
+        if after.ballast_bytes == volume.ballast_bytes {
+            return resized;
+        }
+        let released = show_size(volume.ballast_bytes.saturating_sub(after.ballast_bytes));
+        let outcome = match after.free_bytes > volume.free_bytes {
+            true => "",
+            false => ", but no space has become free: the blocks reserved for root, a snapshot or another program have taken it",
+        };
+        log::warn!(
+            "disk: the disk is full, so this start has released {released} of the ballast file{outcome}"
+        );
     }
     Ok(())
 }

@@ -56,7 +56,7 @@ pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 pub use api::undo::{Undo, UndoCursor, UndoOutcome, UndoneBatch};
-pub use api::watch::{watch, watch_stats, Watch};
+pub use api::watch::{reserve_message, watch, watch_stats, Watch};
 pub use api::{etcd_members, follow, leases, locks, quotas, settings, tokens, users};
 pub use cluster_settings::{LocalSettings, SettingStatus};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};

@@ -43,6 +43,7 @@ mod migration;
 mod network_fault;
 pub mod offline;
 mod options;
+mod paused_members;
 mod peer_status;
 mod raft;
 mod raft_service;

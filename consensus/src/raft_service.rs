@@ -38,6 +38,7 @@ use crate::membership::newcomers;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
 use crate::membership::version_rise::check_certificates;
+use crate::paused_members;
 use crate::peer_status::exchange;
 use crate::raft::state_machine::raft_snapshot;
 use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftVote, TypeConfig};
@@ -325,6 +326,7 @@ impl Running {
             Request::GetSpace { measure_after } => {
                 Response::Space(Box::new(space_reports::own_status(&self.context, measure_after).await))
             }
+            Request::WantsSnapshot { bytes } => paused_members::respond(&self.context, bytes).await,
             Request::Announce(_)
             | Request::ExchangeSites(_)
             | Request::GetAbility

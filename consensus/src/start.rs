@@ -38,6 +38,7 @@ use crate::membership::reachability::ping_peers;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::version_rise::raise_version;
 use crate::options::{NodeOptions, RaftOptions};
+use crate::paused_members::help_paused_members;
 use crate::peer_status::exchange::spread_gossip;
 use crate::raft::log_storage::LogAdapter;
 use crate::raft::network::Network;
@@ -248,6 +249,7 @@ fn spawn_tasks(running: &Running, ledger: Arc<SpaceLedger>, options: RaftOptions
         context,
         compact_log(context.clone(), log.clone(), running.transfers.clone(), options),
     );
+    spawn_until_stopped(context, help_paused_members(context.clone(), running.transfers.clone()));
     spawn_until_stopped(context, running.addresses.clone().run());
     let addresses = running.addresses.clone();
     spawn_until_stopped(context, spread_gossip(context.clone(), move || addresses.is_searching()));

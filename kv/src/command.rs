@@ -13,7 +13,7 @@ use crate::bad_input::BadInput;
 use crate::conditional_write::{check_pairs, decode_pairs, pairs_bytes, ConditionalWrite, Write};
 use crate::decode;
 use crate::error::Refusal;
-use crate::follow::{FollowCommand, FollowOutcome, FollowStep, KeyChange};
+use crate::follow::{FollowCommand, FollowOutcome, FollowStep};
 use crate::key::{Key, Revision, Value};
 use crate::lease::{LeaseChoice, LeaseId, LeaseStamp, LeaseUpdate};
 use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, TXN_LIST_MAX, VALUE_BYTES_MAX_DEFAULT};
@@ -222,15 +222,6 @@ impl Command {
                 _ => false,
             },
             Command::Authored { command, .. } => command.adds_lease(is_known),
-            Command::Follow(command) => match &command.step {
-                FollowStep::SetLeases(leases) => {
-                    leases.iter().any(|(id, ttl)| ttl.is_some() && !is_known(*id))
-                }
-                FollowStep::Apply { changes, .. } => {
-                    changes.iter().filter_map(KeyChange::implicit_lease).any(|(id, _)| !is_known(id))
-                }
-                _ => false,
-            },
             _ => false,
         }
     }

@@ -18,6 +18,9 @@ use crate::units::parse_duration;
 /// A restored lease with unknown terms gets this TTL, so that its holder has time to find the new cluster.
 const UNKNOWN_TTL: Duration = Duration::from_secs(60);
 
+/// This bit of a saved time of grant marks an implicit lease. No release checks that time, so all can still verify such a backup.
+const IMPLICIT_BIT: u64 = 1 << 63;
+
 /// The id of a lease. As in etcd, it is signed, and hexadecimal in text and JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(NonZeroI64);
@@ -193,6 +196,18 @@ impl Lease {
     /// Returns a stand-in for a lease that an archived key names, but that had ended when the key was archived.
     pub fn of_unknown_terms(id: LeaseId) -> Self {
         Self::new(LeaseTerms { id, ttl: Ttl::covering(UNKNOWN_TTL), owner: None }, 0, 0)
+    }
+
+    /// Returns a lease of a backup or a segment. `grant` is what [`Lease::saved_grant`] has returned.
+    pub fn of_saved(terms: LeaseTerms, grant: u64) -> Self {
+        let state = if grant & IMPLICIT_BIT == 0 { LeaseState::Explicit } else { LeaseState::Implicit };
+        Self { state, ..Self::new(terms, grant & !IMPLICIT_BIT, 0) }
+    }
+
+    /// Returns the time of the grant as backups and segments of this cluster version have it.
+    pub fn saved_grant(&self, cluster_version: u32) -> u64 {
+        let is_marked = self.is_implicit() && cluster_version >= crate::version::SAVED_IMPLICIT_LEASES;
+        self.granted_ms | if is_marked { IMPLICIT_BIT } else { 0 }
     }
 
     pub fn is_ending(&self) -> bool {

@@ -34,6 +34,7 @@ pub mod member;
 pub mod moment;
 pub mod pinned_path;
 pub mod quota;
+pub mod revision_clock;
 mod search;
 mod secret_file;
 mod session;

@@ -75,6 +75,12 @@ pub const SPACE_REPORTS: u32 = 7;
 pub const DISCARDED_KEYS: u32 = 8;
 /// The first version in which a cluster records whether it has begun its archive.
 pub const ARCHIVE_STATE: u32 = 8;
+/// The first version in which backups and segments mark implicit leases.
+pub const SAVED_IMPLICIT_LEASES: u32 = 8;
+/// The first version in which a standby has no limits of its own for leases, and a promotion ends none.
+pub const SOURCE_LEASES: u32 = 8;
+/// The first version in which the leader asks a paused member whether a snapshot would help it.
+pub const SNAPSHOT_QUESTIONS: u32 = 8;
 /// The first version in which tokens and roles can have the grant `monitor`.
 pub const MONITORS: u32 = 8;
 

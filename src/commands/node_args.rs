@@ -289,7 +289,7 @@ fn read_file(place: &str, path: &OsStr) -> Result<(String, String), Failure> {
 // The flags of the commands that make a data directory the first one of a new cluster.
 #[derive(Debug, Args)]
 pub struct NewClusterArgs {
-    /// How many revisions the new cluster skips after the old one's [default: up to the Unix time in microseconds]
+    /// How many revisions the new cluster skips after the old one's [default: up to a number that the clock gives]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(..=BUMP_REVISION_MAX))]
     pub bump_revision: Option<u64>,
     #[command(flatten)]

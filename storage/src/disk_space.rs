@@ -2,13 +2,13 @@
 //! `vaultdb_kv::disk` decides how much is enough.
 
 use std::fmt::Display;
-use std::fs::{self, OpenOptions};
+use std::fs::{self, Metadata, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{fallocate, statvfs, FallocateFlags, OFlags};
+use rustix::fs::{fallocate, fstatfs, statvfs, syncfs, FallocateFlags, FsWord, OFlags};
 use vaultdb_kv::disk::Volume;
 use vaultdb_kv::{failpoint, DiskBudget};
 
@@ -17,6 +17,9 @@ use crate::durable_fs;
 const BALLAST_FILE: &str = "ballast";
 /// This file exists briefly during a start.
 const PROBE_FILE: &str = "ballast.probe";
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+const BTRFS_SUPER_MAGIC: FsWord = 0x9123_683e;
 /// Opening the store writes a few small files.
 const START_BYTES_MIN: u64 = 1 << 20;
 /// The text of `ENOSPC`, which also reports a lack of inodes. RocksDB passes on nothing else that identifies an error.
@@ -98,13 +101,13 @@ impl Ballast {
         Self { path: data_dir.join(BALLAST_FILE) }
     }
 
-    /// Returns the size of the file, or 0 if it does not exist.
+    /// Returns the space that the file holds, or 0 if it does not exist.
     fn bytes(&self) -> io::Result<u64> {
         let found = durable_fs::if_exists(&self.path, fs::symlink_metadata(&self.path))?;
-        Ok(found.map_or(0, |file| file.len()))
+        Ok(found.map_or(0, |file| allocated_bytes(&file)))
     }
 
-    /// Creates or resizes the file, or removes it for a size of 0. If that fails, it keeps its size.
+    /// Creates or resizes the file, or removes it for a size of 0. If it cannot grow, it keeps its size.
     pub fn resize(&self, bytes: u64) -> io::Result<()> {
         if bytes == 0 {
             return match fs::remove_file(&self.path) {
@@ -119,29 +122,49 @@ impl Ballast {
             // Another user may have put a link to a file there that would be resized.
             .custom_flags(OFlags::NOFOLLOW.bits() as i32)
             .open(&self.path)?;
-        let before = file.metadata()?.len();
-        if bytes <= before {
-            return file.set_len(bytes);
+        let before = file.metadata()?;
+        if bytes <= allocated_bytes(&before) && fstatfs(&file)?.f_type == BTRFS_SUPER_MAGIC {
+            // btrfs frees an extent only as a whole, and only with its next commit.
+            file.set_len(0)?;
+            syncfs(&file)?;
         }
-        fallocate(&file, FallocateFlags::empty(), 0, bytes).or_else(|error| {
-            // A part may have been allocated.
-            file.set_len(before)?;
-            Err(error.into())
-        })
+        // A copy may have left holes anywhere, so the allocation begins at the start.
+        file.set_len(bytes.min(file.metadata()?.len()))?;
+        let allocated = fallocate(&file, FallocateFlags::empty(), 0, bytes).map_err(io::Error::from);
+        match allocated.and_then(|()| file.metadata()) {
+            Ok(after) if allocated_bytes(&after) == bytes => Ok(()),
+            failed => {
+                // A part may have been allocated.
+                file.set_len(allocated_bytes(&before).min(file.metadata()?.len()))?;
+                Err(failed
+                    .err()
+                    .unwrap_or_else(|| io::Error::other("the file system allocates no blocks in advance")))
+            }
+        }
     }
+}
+
+/// A sparse copy has the length of its original, but not its blocks.
+fn allocated_bytes(file: &Metadata) -> u64 {
+    file.len().min(file.blocks() * BLOCK_BYTES)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
-
     use rustix::io::Errno;
     use vaultdb_kv::disk::DiskSettings;
 
     use super::*;
 
-    /// The unit of `st_blocks`.
-    const BLOCK_BYTES: u64 = 512;
+    #[test]
+    fn a_sparse_ballast_counts_as_missing_until_it_has_blocks_again() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let ballast = Ballast::of(dir.path());
+        fs::File::create(&ballast.path).and_then(|file| file.set_len(3 << 20)).expect("made");
+        assert_eq!(ballast.bytes().expect("sparse"), 0);
+        ballast.resize(2 << 20).expect("room");
+        assert_eq!(ballast.bytes().expect("made"), 2 << 20);
+    }
 
     #[test]
     fn ballast_takes_real_blocks_and_keeps_them_when_it_cannot_grow() {

@@ -10,7 +10,8 @@ use tokio::time::timeout_at;
 use vaultdb_kv::follow::{Credentials, FollowOutcome, FollowState, FollowStep, Following, Phase, Source};
 use vaultdb_kv::limits::BUMP_REVISION_MAX;
 use vaultdb_kv::{
-    unix_ms, version, ApplyResult, Command, Consistency, ReadError, Revision, Tokens, WriteError,
+    revision_clock, unix_ms, version, ApplyResult, Command, Consistency, ReadError, Revision, Tokens,
+    WriteError,
 };
 
 use super::tokens;
@@ -25,8 +26,6 @@ pub use crate::source::interface::{
     SourcePage, SourceStream, WatchPart,
 };
 pub use crate::source::status::{FollowError, FollowStatus, Promotion, WRITER_PERIOD, WRITER_PERIOD_MAX};
-
-const REVISIONS_PER_MS: u64 = 1_000;
 
 /// As far as this node knows.
 pub fn status(worker: &WorkerHandle) -> FollowStatus {
@@ -184,9 +183,11 @@ async fn promote_by_force(
     })
 }
 
-/// No cluster takes a revision per microsecond, so the source cannot have reached the clock (ADR 24).
+/// Returns a revision that the source cannot have reached (ADR 24).
 fn first_unused(known: Revision, now_ms: u64) -> Result<Revision, FollowError> {
-    let revision = now_ms.saturating_mul(REVISIONS_PER_MS);
+    let by_clock = revision_clock::at(known, now_ms);
+    // A failover must work even if the source has outrun the short clock.
+    let revision = if known < by_clock { by_clock } else { revision_clock::long(now_ms) };
     match known < revision && revision < BUMP_REVISION_MAX {
         true => Ok(revision),
         false => Err(conflict(format!(

@@ -1,10 +1,11 @@
 //! A connection to one member of the source.
 //!
-//! Invariant: every call has a time limit, and every revision that it returns is one of the expected cluster.
+//! Invariant: a call fails once its connection is silent, and every revision that it returns is one of the expected cluster.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
 use futures::StreamExt;
@@ -17,6 +18,8 @@ use crate::source::interface::{Connector, SourceClient, SourceError, SourceHead}
 
 /// For small requests. Longer than an election of etcd with its defaults.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A call ends after this time even if its connection is busy with others.
+pub(super) const BUSY_TIME_MAX: Duration = Duration::from_secs(600);
 /// After this time the next member is tried, too (RFC 8305, §5).
 const DIAL_DELAY: Duration = Duration::from_millis(250);
 
@@ -76,12 +79,21 @@ impl Connection {
         self.check_cluster(&head, self.first_head.cluster_id).map(|()| head)
     }
 
+    /// Fails if the connection receives nothing for the time `limit`. On a slow link, a response may wait behind megabytes of events.
     pub async fn call<T>(
         &self,
         limit: Duration,
         call: impl Future<Output = Result<T, SourceError>>,
     ) -> Result<T, Failure> {
-        limited(&self.url, limit, call).await
+        let (mut call, began) = (pin!(call), Instant::now());
+        loop {
+            let received_bytes = self.client.received_bytes();
+            let outcome = limited(&self.url, limit, &mut call).await;
+            let is_busy = self.client.received_bytes() > received_bytes && began.elapsed() < BUSY_TIME_MAX;
+            if !(is_busy && matches!(outcome, Err(Failure::Silent(_)))) {
+                return outcome;
+            }
+        }
     }
 
     fn check_cluster(&self, head: &SourceHead, expected: u64) -> Result<(), Failure> {

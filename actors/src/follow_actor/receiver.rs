@@ -12,7 +12,7 @@ use vaultdb_kv::follow::{fingerprint, KeyChange};
 use vaultdb_kv::{version, Revision};
 
 use super::backlog::{Backlog, Entry};
-use super::connection::Connection;
+use super::connection::{Connection, BUSY_TIME_MAX};
 use super::failure::Failure;
 use super::overlap::Overlap;
 use super::session::Session;
@@ -57,6 +57,14 @@ impl Known {
             Known::Staged { .. } => Ok(()),
         }
     }
+}
+
+/// The time in which the source has had revisions, and the watch has sent none.
+struct Lag {
+    since: Instant,
+    /// The connection has had `received_bytes` since then.
+    silent_since: Instant,
+    received_bytes: u64,
 }
 
 pub(super) struct Receiver<'a> {
@@ -107,7 +115,7 @@ impl<'a> Receiver<'a> {
     }
 
     pub async fn next_entry(&mut self) -> Result<Entry, Failure> {
-        let mut behind_since = None;
+        let mut lag = None;
         let mut checked = Instant::now();
         loop {
             if let Some(entry) = self.backlog.take() {
@@ -118,13 +126,13 @@ impl<'a> Receiver<'a> {
             }
             if let Ok(part) = timeout(IDLE_CHECK_INTERVAL, self.parts.next()).await {
                 if matches!(part, Some(Ok(WatchPart::Events { .. }))) {
-                    behind_since = None;
+                    lag = None;
                 }
                 self.accept_checked(part).await?;
             }
             if checked.elapsed() >= IDLE_CHECK_INTERVAL {
                 checked = Instant::now();
-                self.check_silence(&mut behind_since).await?;
+                self.check_silence(&mut lag).await?;
             }
         }
     }
@@ -202,16 +210,20 @@ impl<'a> Receiver<'a> {
 
     /// Fails if the source has had revisions for too long that the watch does not send. A connection can die without an error, and only
     /// this shows it.
-    async fn check_silence(&self, behind_since: &mut Option<Instant>) -> Result<(), Failure> {
+    async fn check_silence(&self, lag: &mut Option<Lag>) -> Result<(), Failure> {
         let Session { standby, source, .. } = self.session;
         let latest =
             standby.state.source_contact.latest(source).max(Some(self.connection.first_head.revision));
         if latest <= Some(self.backlog.complete()) {
-            *behind_since = None;
+            *lag = None;
             return if self.is_for_copy { Ok(()) } else { self.session.note_caught_up().await };
         }
-        let behind_for = behind_since.get_or_insert_with(Instant::now).elapsed();
-        match behind_for < self.session.patience() {
+        let (now, received_bytes) = (Instant::now(), self.connection.client.received_bytes());
+        let lag = lag.get_or_insert(Lag { since: now, silent_since: now, received_bytes });
+        if received_bytes > lag.received_bytes {
+            *lag = Lag { silent_since: now, received_bytes, ..*lag };
+        }
+        match now - lag.silent_since < self.session.patience() && now - lag.since < BUSY_TIME_MAX {
             true => Ok(()),
             false => Err(Failure::Silent(format!("{}: the watch sends no events", self.connection.url))),
         }

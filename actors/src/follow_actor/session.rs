@@ -11,7 +11,7 @@ use super::connection::CALL_TIMEOUT;
 use super::failure::Failure;
 use super::standby::Standby;
 
-/// A slow link or a huge revision looks like a dead connection. So each silence doubles the patience, up to this.
+/// A source that prepares a huge revision looks like a dead connection. So each silence doubles the patience, up to this.
 const PATIENCE_MAX: Duration = Duration::from_secs(96);
 const SPACE_POLL: Duration = Duration::from_millis(250);
 
@@ -48,7 +48,7 @@ impl<'a> Session<'a> {
         let state = &self.standby.state;
         let follow = self.standby.replica.store().follow();
         let bytes = follow.staging().map_or(0, |staging| staging.bytes);
-        while state.options.disk_budget.plan().room_bytes < bytes {
+        while state.options.disk_budget.plan().delete_bytes < bytes {
             let name = &state.info.name;
             let problem = format!(
                 "{name} needs {bytes} free bytes to commit what it has received: free space on all nodes"

@@ -8,6 +8,8 @@ use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult};
 use tokio::time::sleep;
 use vaultdb_consensus::tasks::spawn_local;
 
+use vaultdb_consensus::api::Leadership;
+
 use super::counters::Counters;
 use super::queue::Queue;
 use super::sender::{Sender, SenderStopped};
@@ -81,8 +83,17 @@ impl Actor for ReplicationDispatcher {
                 sleep(Duration::from_secs(1)).await;
             }
         });
+        let counters = self.counters.clone();
+        // A change passes through a time without a leader, which does not count.
+        let term_of_leader = |known: &Leadership| known.leader.as_ref().map(|leader| (known.term, leader.id));
+        let mut counted = term_of_leader(&leadership.borrow());
         spawn_local(async move {
             while leadership.changed().await.is_ok() {
+                let current = term_of_leader(&leadership.borrow());
+                if current.is_some() && current != counted {
+                    counted = current;
+                    counters.count_leader_change();
+                }
                 let Some(address) = address.upgrade() else { return };
                 address.do_send(LeaderChanged);
             }
@@ -113,7 +124,6 @@ impl Handler<LeaderChanged> for ReplicationDispatcher {
     type Result = ();
 
     fn handle(&mut self, _: LeaderChanged, _: &mut Context<Self>) {
-        self.counters.count_leader_change();
         self.majority.leader_changed();
         self.early.leader_changed();
     }

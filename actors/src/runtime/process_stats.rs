@@ -63,6 +63,11 @@ impl LinuxStats {
         read_kib("/proc/self/status", "VmRSS:")
     }
 
+    /// Address space of this process. Never blocks.
+    pub fn virtual_bytes() -> io::Result<u64> {
+        read_kib("/proc/self/status", "VmSize:")
+    }
+
     /// Never blocks. Returns `None` on a system without `/proc`.
     pub fn times() -> Option<ProcessTimes> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;

@@ -26,6 +26,9 @@ pub trait Connector: fmt::Debug + Send + Sync + 'static {
 ///
 /// Each key and value has its own allocation: in a cache, a slice would keep its whole message alive.
 pub trait SourceClient: Send + Sync + 'static {
+    /// Returns how many bytes the connection has received, for all calls together.
+    fn received_bytes(&self) -> u64;
+
     /// Returns the identity and the current revision of the source, with a linearizable read.
     fn head(&self) -> SourceFuture<SourceHead>;
     /// Streams the keys from `from` on, in order, as they were at `revision`. `from` is empty for all keys. There is at least one page.

@@ -19,6 +19,8 @@ use crate::replica::View;
 pub const LISTING_IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a listing is kept after its last page, in case the client did not receive it.
 const LAST_PAGE_IDLE_MAX: Duration = Duration::from_secs(5);
+/// How long a listing waits for a request while the disk is short. Its view keeps the files of deleted keys.
+const SHORTAGE_IDLE_MAX: Duration = Duration::from_secs(2);
 /// The limit for listings that wait for a request. At the limit, the one that would end first makes room for a new one.
 pub const PAGED_LISTINGS_MAX: usize = 64;
 /// The number of backups that may be streamed beyond the limit for streamed listings, so that other streams cannot prevent a backup.
@@ -173,6 +175,14 @@ impl Listings {
         drop(forgotten);
     }
 
+    /// Ends the listings that wait for a request, and have not had one lately. Their next pages come from the history.
+    pub fn end_idle(&self, now: Instant) {
+        let is_idle = |entry: &OpenListing| entry.ends + SHORTAGE_IDLE_MAX <= now + LISTING_IDLE_MAX;
+        let mut open = self.open.lock();
+        let paged = open.by_number.values_mut().filter(|entry| entry.kind == Kind::Paged);
+        paged.filter(|entry| is_idle(entry)).for_each(|entry| entry.ends = now);
+    }
+
     /// Drops the listings that have ended.
     pub fn sweep(&self, now: Instant) {
         let mut open = self.open.lock();
@@ -249,6 +259,16 @@ mod tests {
     }
 
     /// A listing ends a minute after the last request, and the view is dropped.
+    #[test]
+    fn a_shortage_ends_only_listings_that_wait_in_vain() {
+        let (live, listings, start) = (Arc::new(()), Listings::default(), Instant::now());
+        let now = start + SHORTAGE_IDLE_MAX;
+        let streamed = listings.stream(listing(&live), STREAMED_LISTINGS_MAX, start).unwrap();
+        let ids = [listings.keep(listing(&live), start), listings.keep(listing(&live), now), streamed];
+        listings.end_idle(now);
+        assert_eq!(ids.map(|id| listings.resume(id, now).is_some()), [false, true, true]);
+    }
+
     #[test]
     fn idle_listings_end() {
         let (live, listings, start) = (Arc::new(()), Listings::default(), Instant::now());

@@ -270,7 +270,13 @@ impl Actor for Supervisor {
             this.watch_health_monitor(ctx);
             this.state.faults.record_expired(&this.state.events);
         });
-        ctx.run_interval(SWEEP_INTERVAL, |this, _| this.state.listings.sweep(Instant::now()));
+        ctx.run_interval(SWEEP_INTERVAL, |this, _| {
+            let now = Instant::now();
+            if !this.state.options.disk_budget.plan().is_open() {
+                this.state.listings.end_idle(now);
+            }
+            this.state.listings.sweep(now);
+        });
     }
 }
 

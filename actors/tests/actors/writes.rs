@@ -267,6 +267,11 @@ async fn leases_beyond_the_memory_budget_reach_no_log() {
         assert!(reason.contains("limit of 1 leases") && reason.contains("memory_bytes_max"), "{reason}");
     }
     assert_eq!(node.fake.commands_sent(), 1);
+    let of_source = Command::follow(
+        0,
+        vaultdb_kv::follow::FollowStep::SetLeases(vec![(LeaseId::random(), Some(Ttl::MIN))]),
+    );
+    node.worker.submit(of_source, within(5_000)).await.expect("the limit is only for clients");
     submit(leased(LeaseChoice::Existing(first.id))).await.unwrap();
     node.worker.submit(Command::RevokeLease { id: first.id }, within(5_000)).await.unwrap();
     submit(Write::GrantLease(second)).await.unwrap();

@@ -122,8 +122,8 @@ impl SegmentReader {
             {
                 return Ok(State::InRevision { revision, time_ms })
             }
-            Entry::Lease { terms, granted_ms } if is_open => {
-                changes.leases.push(Lease::new(terms, granted_ms, 0));
+            Entry::Lease { terms, grant } if is_open => {
+                changes.leases.push(Lease::of_saved(terms, grant));
                 return Ok(self.state);
             }
             Entry::End { revision } if is_open && revision == self.object.revision => {

@@ -32,8 +32,8 @@ impl SegmentEncoder {
     }
 
     /// Comes before the first change that attaches a key to it.
-    pub fn lease(&mut self, lease: Lease) {
-        self.push(&Entry::Lease { terms: lease.terms, granted_ms: lease.granted_ms });
+    pub fn lease(&mut self, lease: Lease, cluster_version: u32) {
+        self.push(&Entry::Lease { grant: lease.saved_grant(cluster_version), terms: lease.terms });
     }
 
     /// The next change, in the order of the history.

@@ -49,7 +49,8 @@ pub(super) enum Entry {
     },
     Lease {
         terms: LeaseTerms,
-        granted_ms: u64,
+        /// See [`Lease::saved_grant`](vaultdb_kv::Lease::saved_grant).
+        grant: u64,
     },
     End {
         revision: Revision,

@@ -31,7 +31,7 @@ fn sample() -> (Object, Changes) {
 
 fn encode(Changes { follows, leases, events }: Changes) -> Vec<bytes::Bytes> {
     let mut encoder = SegmentEncoder::begin("c", 2, follows);
-    leases.into_iter().for_each(|lease| encoder.lease(lease));
+    leases.into_iter().for_each(|lease| encoder.lease(lease, vaultdb_kv::version::SAVED_IMPLICIT_LEASES));
     events.into_iter().for_each(|event| encoder.change(event));
     encoder.end(6)
 }

@@ -6,7 +6,8 @@ use std::collections::HashSet;
 
 use vaultdb_actors::leases;
 use vaultdb_kv::{
-    unix_ms, version, Interest, KeyEvent, KeyEvents, Lease, LeaseId, ReadError, Refusal, Revision,
+    unix_ms, version, Interest, KeyEvent, KeyEvents, Lease, LeaseId, LeaseState, LeaseTerms, ReadError,
+    Refusal, Revision,
 };
 
 use super::target::{Setback, Target};
@@ -165,10 +166,13 @@ impl<'t> Segment<'t> {
         if let Some(id) = lease_id.filter(|id| !self.known_leases.contains(id)) {
             self.known_leases.insert(id);
             // A later write of the key may have ended an implicit lease already.
-            let of_event =
-                || event.new_lease.as_deref().map(|terms| Lease::new(terms.clone(), event.time_ms, 0));
+            let implicit = |terms: &LeaseTerms| Lease {
+                state: LeaseState::Implicit,
+                ..Lease::new(terms.clone(), event.time_ms, 0)
+            };
+            let of_event = || event.new_lease.as_deref().map(implicit);
             if let Some(lease) = leases::find_stale(&self.target.worker, id).or_else(of_event) {
-                self.encoder.lease(lease);
+                self.encoder.lease(lease, self.target.worker.cluster_version());
             }
         }
         if self.last.is_none_or(|(revision, _)| revision < event.revision) {

@@ -1,13 +1,9 @@
 //! How many revisions a restored or recovered cluster skips, so that it repeats none of any earlier cluster (ADR 24).
-//!
-//! Invariant: a cluster begins at the Unix time in microseconds, and takes less than a revision per microsecond. So every revision
-//! that was ever used is below the clock.
 
-use vaultdb_kv::Revision;
+use vaultdb_kv::{revision_clock, Revision};
 
 use super::error::OfflineError;
 
-const REVISIONS_PER_MS: u64 = 1_000;
 /// Leaves 2^48 writes until 2^53, from where on JSON in a browser confuses whole numbers.
 const START_MAX: Revision = (1 << 53) - (1 << 48);
 /// For data that an earlier release has taken beyond that. No number of writes can overflow from here.
@@ -41,7 +37,7 @@ pub fn revision_jump(old: OldState, bump: Option<u64>, now_ms: u64) -> Result<u6
 }
 
 fn jump_to_clock(old: OldState, now_ms: u64) -> Result<u64, OfflineError> {
-    let start = now_ms.saturating_mul(REVISIONS_PER_MS);
+    let start = revision_clock::at(old.revision, now_ms);
     if start <= old.revision {
         return Err(OfflineError::Refused(format!(
             "the data is at revision {}, but this machine's clock gives only {start}: set the clock, or pass \
@@ -65,7 +61,7 @@ mod tests {
     use super::*;
 
     const NOW_MS: u64 = 1_800_000_000_000;
-    const NOW: Revision = NOW_MS * 1_000;
+    const NOW: Revision = 3_277_440_000_000;
 
     fn start(revision: Revision, bump: Option<u64>, now_ms: u64) -> Result<Revision, String> {
         let jump = revision_jump(OldState { revision, time_ms: NOW_MS }, bump, now_ms);
@@ -76,9 +72,10 @@ mod tests {
     fn the_start_depends_only_on_the_clock() {
         for revision in [0, 7, 1_000_000_007, NOW - 1] {
             assert_eq!(start(revision, None, NOW_MS), Ok(NOW));
-            assert_eq!(start(revision, None, NOW_MS + 1), Ok(NOW + 1_000));
+            assert_eq!(start(revision, None, NOW_MS + 1), Ok(NOW + 100));
         }
-        assert_eq!(start(7, None, NOW_MS - CLOCK_BEHIND_MS_MAX), Ok(NOW - 60_000_000));
+        assert_eq!(start(7, None, NOW_MS - CLOCK_BEHIND_MS_MAX), Ok(NOW - 6_000_000));
+        assert_eq!(start(NOW_MS * 1_000 - 1, None, NOW_MS), Ok(NOW_MS * 1_000));
     }
 
     #[test]
@@ -93,7 +90,7 @@ mod tests {
         for (revision, bump, now_ms, reason) in [
             (NOW, None, NOW_MS, "gives only"),
             (7, None, NOW_MS - 61_000, "61 s behind"),
-            (7, None, 5 * NOW_MS, "set this machine's clock"),
+            (NOW_MS * 1_000, None, 5 * NOW_MS, "set this machine's clock"),
             (7, Some(START_MAX), NOW_MS, "smaller --bump-revision"),
             (1 << 62, Some(1), NOW_MS, "smaller --bump-revision"),
         ] {

@@ -261,6 +261,10 @@ pub enum Request {
     GetSpace {
         measure_after: Option<u64>,
     },
+    /// The response is `Done` if the receiver is paused, and a snapshot of this size would end that.
+    WantsSnapshot {
+        bytes: u64,
+    },
 }
 
 impl Request {

@@ -88,8 +88,10 @@ impl SpaceAdmission {
     async fn cost(&self, command: &SharedCommand) -> Cost {
         let bytes = command.weight() as u64;
         let mut cost = Cost::default();
-        if command.inner.grows() {
-            cost.value_bytes = write_cost(bytes);
+        match command.inner.bare() {
+            _ if !command.inner.grows() => {}
+            Command::Follow(_) => cost.followed_bytes = write_cost(bytes),
+            _ => cost.value_bytes = write_cost(bytes),
         }
         let deletes = command.inner.delete_count() as u64;
         if deletes == 0 {

@@ -20,6 +20,8 @@ const DELETES_COUNTED_FOR: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cost {
     pub value_bytes: u64,
+    /// The cost of the values that a standby takes from its source. It has no clients who could make room, so only a pause stops them.
+    pub followed_bytes: u64,
     /// The cost of deleting keys by name.
     pub key_delete_bytes: u64,
     /// The cost of deleting ranges. It is not measured, and stays 0, while there is space to delete all keys at once.
@@ -99,6 +101,7 @@ impl SpaceLedger {
 
         let mut refusals = Vec::new();
         let mut value_bytes = 0;
+        let mut followed_bytes = 0;
         let mut delete_bytes = 0;
         let mut total_bytes = 0;
         for (position, cost) in costs.iter().enumerate() {
@@ -109,6 +112,9 @@ impl SpaceLedger {
             if cost.value_bytes > 0 {
                 obstacle = voters.refuse_values(value_bytes + cost.value_bytes);
             }
+            if cost.followed_bytes > 0 {
+                obstacle = voters.refuse_deletes(followed_bytes + cost.followed_bytes);
+            }
             if deleted > 0 && obstacle.is_none() {
                 obstacle = voters.refuse_deletes(recent_delete_bytes + delete_bytes + deleted);
             }
@@ -117,8 +123,10 @@ impl SpaceLedger {
                 continue;
             }
             value_bytes += cost.value_bytes;
+            followed_bytes += cost.followed_bytes;
             delete_bytes += deleted;
-            total_bytes += cost.value_bytes + cost.key_delete_bytes + cost.range_delete_bytes;
+            total_bytes +=
+                cost.value_bytes + cost.followed_bytes + cost.key_delete_bytes + cost.range_delete_bytes;
         }
 
         // A batch that costs nothing and has no refusal needs no reports, so it never waits.
@@ -130,7 +138,8 @@ impl SpaceLedger {
             // A voter that has yet to respond may have the space that the others lack.
             let has_asked_all = reported.len() + account.silent.len() >= voters.count;
             let is_informed = voters.have_majority() && (refusals.is_empty() || has_asked_all);
-            let fits = value_bytes == 0 || voters.fit_beside_those_in_flight(value_bytes);
+            let fits = (value_bytes == 0 || voters.fit_beside_those_in_flight(value_bytes))
+                && (followed_bytes == 0 || voters.store_beside_those_in_flight(followed_bytes));
             // Equal disks fill together, so the others may have become tight since they reported.
             if !is_informed || !fits || (value_bytes > 0 && !own.is_open()) {
                 self.outdated.notify_one();
@@ -142,7 +151,7 @@ impl SpaceLedger {
         }
 
         account.admitted_bytes += total_bytes;
-        self.context.disk_budget.note_admitted(value_bytes);
+        self.context.disk_budget.note_admitted(value_bytes + followed_bytes);
         if delete_bytes > 0 {
             account.deleting = Some((recent_delete_bytes + delete_bytes, deleting_since));
         }

@@ -47,6 +47,10 @@ impl Connection {
         Self { token: Some(token).into(), ..self }
     }
 
+    pub(super) fn received_bytes(&self) -> u64 {
+        self.transport.received_bytes()
+    }
+
     pub(super) async fn call(
         &self,
         method: Method,

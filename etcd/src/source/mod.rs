@@ -9,6 +9,7 @@
 //! Invariant: no error contains a password, a token or a private key.
 
 mod connection;
+mod counted_reader;
 mod credentials;
 mod errors;
 mod head;
@@ -66,6 +67,10 @@ struct Member {
 }
 
 impl SourceClient for Member {
+    fn received_bytes(&self) -> u64 {
+        self.connection.received_bytes()
+    }
+
     fn head(&self) -> SourceFuture<SourceHead> {
         head::read(self.connection.clone(), ALL_KEYS).boxed()
     }

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::pin::pin;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use vaultdb_client::resolver;
 use vaultdb_client::tls::trust_other_system;
 use vaultdb_kv::follow::Credentials;
 
+use super::counted_reader::CountedReader;
 use super::errors::{before_first_answer, of_text, of_transport, suspect_certificate};
 
 /// etcd drops clients that ping more often than every 5 s, or without an open call.
@@ -44,6 +46,7 @@ pub(super) struct Transport {
     /// Why the connection has ended. Later requests only fail as cancelled.
     failure: Arc<OnceLock<SourceError>>,
     has_answered: AtomicBool,
+    received_bytes: Arc<AtomicU64>,
     /// For a failure before the first answer.
     advice: fn(String) -> SourceError,
 }
@@ -82,6 +85,10 @@ impl Transport {
             .keep_alive_timeout(PING_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        let (reader, writer) = tokio::io::split(socket);
+        let received_bytes = Arc::<AtomicU64>::default();
+        let socket =
+            tokio::io::join(CountedReader { reader, received_bytes: received_bytes.clone() }, writer);
         let opened = builder.handshake(TokioIo::new(socket)).await;
         let (sender, connection) =
             opened.map_err(|error| before_first_answer(of_transport(&error), advice))?;
@@ -93,7 +100,11 @@ impl Transport {
                 cause.get_or_init(|| of_transport(&error));
             }
         });
-        Ok(Self { origin, sender, failure, has_answered: AtomicBool::new(false), advice })
+        Ok(Self { origin, sender, failure, has_answered: AtomicBool::new(false), received_bytes, advice })
+    }
+
+    pub(super) fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Relaxed)
     }
 
     pub(super) async fn post(

@@ -312,12 +312,12 @@ fn leases(mut payload: &[u8]) -> Option<Vec<Lease>> {
         let mut head = payload.split_off(..LEASE_HEAD_BYTES)?;
         let id = LeaseId::new(head.get_i64())?;
         let ttl = Ttl::try_from(head.get_u64()).ok()?;
-        let granted_ms = head.get_u64();
+        let grant = head.get_u64();
         let owner = match std::str::from_utf8(payload.split_off(..usize::from(head.get_u8()))?).ok()? {
             "" => None,
             name => check_node_name(name).map(|()| Some(name.to_owned())).ok()?,
         };
-        leases.push(Lease::new(LeaseTerms { id, ttl, owner }, granted_ms, 0));
+        leases.push(Lease::of_saved(LeaseTerms { id, ttl, owner }, grant));
     }
     Some(leases)
 }

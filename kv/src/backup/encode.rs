@@ -40,6 +40,7 @@ pub struct BackupEncoder {
     hash: Sha256,
     keys: u64,
     bytes: u64,
+    cluster_version: u32,
 }
 
 impl BackupEncoder {
@@ -47,7 +48,8 @@ impl BackupEncoder {
     pub fn begin(header: &BackupHeader, format: BackupFormat) -> (Self, Vec<u8>) {
         let mut out = format.magic();
         push_frame(HEADER, &header.encode(), &mut out);
-        let mut encoder = Self { hash: Sha256::default(), keys: 0, bytes: 0 };
+        let mut encoder =
+            Self { hash: Sha256::default(), keys: 0, bytes: 0, cluster_version: header.cluster_version };
         encoder.count(&out);
         (encoder, out)
     }
@@ -64,10 +66,12 @@ impl BackupEncoder {
     pub fn leases(&mut self, leases: &[Lease]) -> Vec<u8> {
         let mut payload = Vec::new();
         let mut out = Vec::new();
-        for Lease { terms: LeaseTerms { id, ttl, owner }, granted_ms, .. } in leases {
+        for lease in leases {
+            let LeaseTerms { id, ttl, owner } = &lease.terms;
+            let grant = lease.saved_grant(self.cluster_version);
             let owner = owner.as_deref().unwrap_or_default();
             payload.extend(
-                [id.get().cast_unsigned(), ttl.seconds(), *granted_ms].map(u64::to_be_bytes).as_flattened(),
+                [id.get().cast_unsigned(), ttl.seconds(), grant].map(u64::to_be_bytes).as_flattened(),
             );
             payload.push(u8::try_from(owner.len()).expect("a name has at most 64 bytes"));
             payload.extend(owner.as_bytes());

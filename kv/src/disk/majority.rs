@@ -71,8 +71,17 @@ impl Voters<'_> {
 
     /// Returns whether values of this cost fit beside those in flight. If they only fit alone, they wait for newer reports.
     pub fn fit_beside_those_in_flight(&self, cost_bytes: u64) -> bool {
+        self.fit_into(cost_bytes, |report| report.value_bytes)
+    }
+
+    /// Like [`Voters::fit_beside_those_in_flight`], for entries that may take all the space that deletes may.
+    pub fn store_beside_those_in_flight(&self, cost_bytes: u64) -> bool {
+        self.fit_into(cost_bytes, |report| report.delete_bytes)
+    }
+
+    fn fit_into(&self, cost_bytes: u64, share: fn(&SpaceReport) -> u64) -> bool {
         let missing = |voter: &Voter| {
-            cost_bytes.saturating_add(voter.in_flight_bytes).saturating_sub(voter.report.value_bytes)
+            cost_bytes.saturating_add(voter.in_flight_bytes).saturating_sub(share(&voter.report))
         };
         self.obstacle(missing).is_none()
     }

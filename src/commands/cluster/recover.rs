@@ -25,7 +25,7 @@ with the highest last_log, and copy its data directory.
 
 The survivor becomes the only member of a new cluster, with everything in its store and its log.
 Acknowledged writes that it never received are lost. Other nodes must join with empty directories.
-New revisions start at the Unix time in microseconds, so this machine's clock must be right.
+New revisions start at a number that the clock gives, so this machine's clock must be right.
 
 The node keeps its addresses unless you pass -haddr, -raddr or the --advertise flags. If the command is
 interrupted, run it again.

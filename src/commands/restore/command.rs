@@ -43,8 +43,8 @@ const AFTER_HELP: &str = "\
 Pass the name and addresses that the first node will use. Then start that node, and start the others
 with -join. A node with --restore-from does both steps: see docs/operate/restore.md.
 
-The data directory must be empty. Keys keep their revisions. New revisions start at the Unix time in
-microseconds, so this machine's clock must be right. The backup of a secure cluster needs
+The data directory must be empty. Keys keep their revisions. New revisions start at a number that
+the clock gives, so this machine's clock must be right. The backup of a secure cluster needs
 --cluster-secret-file, or --insecure. An archive gives its newest tokens, users and roles.
 
 Exit codes: 0 restored, 2 usage or configuration, 70 the restored data is unreadable, 1 anything else.";

@@ -291,6 +291,17 @@ impl<'s> LeaseDraft<'s> {
         self.replace(lease);
     }
 
+    /// Returns the leases that are ending.
+    pub(crate) fn ending(&self) -> Vec<Lease> {
+        let unchanged =
+            self.before.after(None).filter(|lease| !self.changes.leases.contains_key(&lease.terms.id));
+        unchanged
+            .chain(self.changes.leases.values().flatten())
+            .filter(|lease| lease.is_ending())
+            .cloned()
+            .collect()
+    }
+
     /// Removes all leases. None of them may have keys.
     pub(crate) fn clear(&mut self) {
         self.changes.leases.values_mut().for_each(|lease| *lease = None);

@@ -176,8 +176,22 @@ impl FollowWrites<'_, '_, '_> {
             return FollowOutcome::Invalid;
         }
         self.keys.skip_revisions(revision - after);
+        if self.keys.version >= version::SOURCE_LEASES {
+            self.revive_leases();
+        }
         self.begin_epoch(None);
         FollowOutcome::Forced { after }
+    }
+
+    /// Lets the leases that have ended at the source expire here like any other. The source may have given their keys another lease in
+    /// a write that has not arrived.
+    fn revive_leases(&mut self) {
+        let log_index = self.changes.log_id.index;
+        for lease in self.keys.leases.ending() {
+            let id = lease.terms.id;
+            let ttl = lease.terms.ttl.max(Lease::of_unknown_terms(id).terms.ttl);
+            self.keys.leases.replace(Lease::new(LeaseTerms::of_source(id, ttl), lease.granted_ms, log_index));
+        }
     }
 
     fn has_keys(&self) -> Result<bool, ReadFailure> {
@@ -292,11 +306,12 @@ impl FollowWrites<'_, '_, '_> {
     }
 
     fn set_leases(&mut self, source_leases: &[SourceLease]) -> FollowOutcome {
+        let is_limited = source_changes::limits_leases(self.keys);
         let leases = &mut self.keys.leases;
         let log_index = self.changes.log_id.index;
         let time_ms = self.keys.history.map_or(0, |history| history.time_ms);
         let new = source_leases.iter().filter(|(id, ttl)| ttl.is_some() && leases.get(*id).is_none());
-        if !leases.has_room_for_leases(new.count()) {
+        if is_limited && !leases.has_room_for_leases(new.count()) {
             return FollowOutcome::TooManyLeases;
         }
         for &(id, ttl) in source_leases {

@@ -32,13 +32,18 @@ pub(super) fn apply_revisions(
         if !continue_records(keys, events)? {
             return Ok(FollowOutcome::Diverged { revision });
         }
-        if !keys.leases.has_room_for(newly_leased_bytes(keys, events)?) {
+        if limits_leases(keys) && !keys.leases.has_room_for(newly_leased_bytes(keys, events)?) {
             return Ok(FollowOutcome::TooManyLeases);
         }
         keys.revision = revision;
         events.iter().try_for_each(|event| write_event(keys, event))?;
     }
     Ok(FollowOutcome::Done)
+}
+
+/// Returns whether the limits for leases apply to those of the source. The entries of earlier versions must keep their outcomes.
+pub(super) fn limits_leases(keys: &KeyWrites<'_>) -> bool {
+    keys.version < vaultdb_kv::version::SOURCE_LEASES
 }
 
 /// Returns whether the events of one revision have different keys, and each follows from the current record of its key.

@@ -49,7 +49,7 @@ impl StagedParts<'_> {
         if !is_next_part(old, &staging, changes) || (revision == keys.revision && !changes.is_empty()) {
             return Ok(Err(FollowOutcome::Invalid));
         }
-        if !keys.leases.has_room_for(staging.leased_bytes) {
+        if source_changes::limits_leases(keys) && !keys.leases.has_room_for(staging.leased_bytes) {
             return Ok(Err(FollowOutcome::TooManyLeases));
         }
         let mut entries = vec![(part_name(self.sequence), Bytes::from(key_layout::encode(&changes)))];
@@ -97,7 +97,7 @@ impl StagedParts<'_> {
         if !is_valid {
             return Ok(Err(FollowOutcome::Invalid));
         }
-        if !keys.leases.has_room_for(staging.leased_bytes) {
+        if source_changes::limits_leases(keys) && !keys.leases.has_room_for(staging.leased_bytes) {
             return Ok(Err(FollowOutcome::TooManyLeases));
         }
         let number = Bytes::copy_from_slice(&self.sequence.to_be_bytes());

@@ -232,11 +232,22 @@ fn a_lease_of_the_source_stays_while_it_has_keys() {
 }
 
 #[test]
-fn the_names_of_staged_leased_keys_are_limited() {
+fn a_standby_takes_more_leased_keys_than_a_client_may_write() {
     let (store, prefix) = (following(), "k".repeat(KEY_BYTES_MAX - 8));
+    apply(&store, &[vaultdb_kv::Command::RaiseVersion { to: vaultdb_kv::version::SOURCE_LEASES }]);
     run(&store, begin(&store, 20, COPY));
     let change = |number: usize| leased(Key::new(format!("{number:08}{prefix}")).unwrap(), 11, lease(1));
     let part = |first| attempt(&store, stage(&store, &Vec::from_iter((first..first + 512).map(change))));
     let mut outcomes = (0..LEASED_KEY_BYTES_MAX / KEY_BYTES_MAX).step_by(512).map(part);
-    assert_eq!(outcomes.find(|outcome| *outcome != Done), Some(TooManyLeases));
+    assert_eq!(outcomes.find(|outcome| *outcome != Done), None);
+}
+
+#[test]
+fn a_forced_promotion_ends_no_lease() {
+    let (store, id) = (following(), lease(1));
+    apply(&store, &[vaultdb_kv::Command::RaiseVersion { to: vaultdb_kv::version::SOURCE_LEASES }]);
+    run(&store, FollowStep::Apply { after: 10, until: 11, changes: vec![leased(key(2), 11, id)] });
+    assert_eq!(attempt(&store, FollowStep::ForcePromote { revision: 100 }), Forced { after: 11 });
+    let known = store.leases().get(id).map(|lease| (lease.terms.ttl.seconds(), lease.is_ending()));
+    assert_eq!(known, Some((60, false)));
 }

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::small_disks::{Nodes, DISK_MIB, LIMIT, MIB, VALUE_BYTES};
+use crate::support::commands::output_of;
 use crate::support::{eventually, Request, Turn};
 
 #[test]
@@ -162,6 +163,39 @@ fn a_follower_with_a_smaller_disk_names_what_it_lacks_and_catches_up_after_a_del
     nodes.assert_running();
 
     delete_all_and_check_follower(&mut nodes);
+}
+
+#[test]
+fn a_follower_that_its_data_has_paused_resumes_after_a_delete_in_a_quiet_cluster() {
+    let _turn = Turn::alone();
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB * 2, DISK_MIB * 2, DISK_MIB / 3]) else { return };
+    let is_paused = |nodes: &Nodes| nodes.cluster.status(2).0["disk"]["state"] == "paused";
+    for number in (0..).take_while(|_| !is_paused(&nodes)) {
+        assert!(nodes.put(&format!("odd/{number}"), number));
+    }
+    nodes.delete("odd/");
+    nodes.compact();
+    eventually("the follower has the delete", LIMIT, || {
+        let response =
+            nodes.cluster.send(2, &Request::get("/v1/kv/odd/0")).map_err(|error| format!("{error:?}"))?;
+        (response.status == 404).then_some(()).ok_or_else(|| response.text())
+    });
+    nodes.assert_running();
+}
+
+#[test]
+fn a_standby_with_less_space_than_its_full_source_gets_the_deletes() {
+    let _turn = Turn::alone();
+    let etcd_addr = format!("127.0.0.1:{}", crate::support::ports::free());
+    let Some(source) = Nodes::start_with(&[DISK_MIB], &[("VAULTDB_ETCD_ADDR", &etcd_addr)]) else { return };
+    let Some(mut standby) = Nodes::start(&[DISK_MIB - 2]) else { return };
+    output_of(&standby.cluster, &format!("follow start --from http://{etcd_addr}"));
+    fill(&source, "odd/");
+    source.delete("odd/");
+    // A standby frees the space of a delete only after the next write.
+    source.write(1, 1);
+    standby.check(0, 0, 1);
+    standby.assert_running();
 }
 
 fn delete_all_and_check_follower(nodes: &mut Nodes) {

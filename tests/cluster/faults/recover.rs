@@ -5,6 +5,7 @@ use std::fs;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use vaultdb_kv::revision_clock;
 use vaultdb_kv::unix_ms;
 
 use crate::support::{vaultdb, Client, Cluster, Load, LoadPlan, Request};
@@ -103,7 +104,7 @@ fn survivor_of_five_becomes_a_new_cluster() {
     }
     println!("early answer {}; {} keys kept", early.status, had.len());
     assert!(
-        cluster.must_put(survivor, "new", "v") > old_revision.max(began_ms * 1_000),
+        cluster.must_put(survivor, "new", "v") > old_revision.max(revision_clock::at(0, began_ms)),
         "revisions go on upward"
     );
 
@@ -172,7 +173,10 @@ fn killed_commands_are_given_again() {
         assert_eq!(cluster.status(1).cluster_id().as_deref(), Some(line(&told, "new cluster_id")));
         (0..20).for_each(|i| assert_eq!(cluster.must_get(1, &format!("k{i}")).as_deref(), Some("v")));
         let next = cluster.must_put(1, "new", "v");
-        assert!((revision.max(began_ms * 1_000)..unix_ms() * 1_000).contains(&next), "{place}: {next}");
+        assert!(
+            (revision.max(revision_clock::at(0, began_ms))..revision_clock::at(0, unix_ms())).contains(&next),
+            "{place}: {next}"
+        );
     }
 }
 

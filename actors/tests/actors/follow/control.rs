@@ -136,7 +136,7 @@ async fn a_forced_promotion_says_what_is_missing_and_reuses_no_revision() {
         (promotion.followed_revision, promotion.source_revision, promotion.compared_keys),
         (3, Some(4), None)
     );
-    assert!(promotion.revision >= began_ms * 1_000);
+    assert!((vaultdb_kv::revision_clock::at(0, began_ms)..10_u64.pow(14)).contains(&promotion.revision));
     assert_eq!(standby.keys(), keys);
     assert_eq!(standby.node.write("own").await.applied.revision, promotion.revision + 1);
     standby.node.until_health("follow", Health::Healthy).await;

@@ -175,7 +175,8 @@ async fn a_key_beyond_the_limits_is_named_until_it_is_gone() {
 async fn a_copy_is_committed_only_if_the_disk_has_room_for_it() {
     let budget = Arc::<DiskBudget>::default();
     let standby = Standby::with(Options { disk_budget: budget.clone(), ..options() }).await;
-    set_free(&budget, RESERVE_BYTES + 1_000);
+    // A standby may fill the reserve, as far as deletes may.
+    set_free(&budget, RESERVE_BYTES * 3 / 8 + 1_000);
     standby.source.write(numbered(0..100, Some("v")), None);
     standby.start().await.unwrap();
     standby.until_problem(Phase::Copying, "free bytes to commit").await;

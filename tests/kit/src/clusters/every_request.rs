@@ -58,6 +58,7 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::CheckCertificates,
         Request::ExchangeStatus(fields([0_u8; 4])),
         Request::GetSpace { measure_after: None },
+        Request::WantsSnapshot { bytes: 0 },
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
     let is_known =

@@ -194,6 +194,10 @@ impl Connector for FakeSource {
 }
 
 impl SourceClient for FakeSource {
+    fn received_bytes(&self) -> u64 {
+        0
+    }
+
     fn head(&self) -> SourceFuture<SourceHead> {
         self.answer(|State { behavior, revision, .. }| SourceHead {
             cluster_id: behavior.cluster_id,
