@@ -38,12 +38,15 @@ pub struct MethodCounters {
     calls_ended: [AtomicU64; CODES],
     requests: [AtomicU64; CODES],
     writes: AtomicU64,
+    /// This and the next field count the messages of streams.
+    pub streamed_in: AtomicU64,
+    pub streamed_out: AtomicU64,
     latency: Histogram,
 }
 
 impl CallCounters {
     pub fn add_method(&self, name: &'static str, is_key_traffic: bool) -> Arc<MethodCounters> {
-        let (calls_started, calls_ended, requests, writes) = Default::default();
+        let (calls_started, calls_ended, requests, writes, streamed_in, streamed_out) = Default::default();
         let latency = Histogram::new(LATENCY_BOUNDS_US);
         let method = Arc::new(MethodCounters {
             name,
@@ -52,6 +55,8 @@ impl CallCounters {
             calls_ended,
             requests,
             writes,
+            streamed_in,
+            streamed_out,
             latency,
         });
         self.methods.lock().push(method.clone());
@@ -76,14 +81,18 @@ impl MethodCounters {
         CallTotals { started: self.calls_started.load(Relaxed), ended }
     }
 
+    /// `took` is `None` for a request that has waited on purpose.
+    ///
     /// # Panics
     /// If `code` is not a status code of gRPC.
-    pub fn record(&self, code: usize, is_write: bool, took: Duration) {
+    pub fn record(&self, code: usize, is_write: bool, took: impl Into<Option<Duration>>) {
         self.requests[code].fetch_add(1, Relaxed);
         if is_write && code == 0 {
             self.writes.fetch_add(1, Relaxed);
         }
-        self.latency.record(took);
+        if let Some(took) = took.into() {
+            self.latency.record(took);
+        }
     }
 
     /// Each code with which a request has ended, and how often.

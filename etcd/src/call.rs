@@ -48,6 +48,8 @@ pub(crate) struct Call {
     pub(crate) names: Vec<String>,
     started: Instant,
     pub(crate) is_write: bool,
+    /// Whether the client has asked to wait, so that the time of the call says nothing about the node.
+    pub(crate) waits: bool,
     status: Option<StatusCode>,
     /// `None` for a later request on a stream, and once a stream has taken it.
     open: Cell<Option<OpenCall>>,
@@ -105,6 +107,7 @@ impl Call {
             names: Vec::new(),
             started,
             is_write: false,
+            waits: matches!(method, Method::Lock | Method::Campaign),
             status: None,
             open: Cell::new(None),
             is_timed: false,
@@ -268,7 +271,7 @@ impl Call {
         self.worker.shared.counters[self.method as usize].record(
             code as usize,
             self.is_write,
-            now - self.started,
+            (!self.waits).then_some(now - self.started),
         );
         outcome
     }

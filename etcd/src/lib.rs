@@ -17,6 +17,7 @@ mod call;
 mod connection;
 mod error;
 mod intake;
+mod json_mapping;
 mod method;
 mod options;
 mod outbox;

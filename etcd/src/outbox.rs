@@ -33,6 +33,7 @@ const ROOM_POLL: Duration = Duration::from_millis(20);
 pub(crate) struct Traffic {
     /// Of events and small responses that clients have not read.
     unsent_bytes: AtomicUsize,
+    pub(crate) unsent_events: AtomicUsize,
     pub(crate) grpc_sent_bytes: AtomicU64,
     pub(crate) grpc_received_bytes: AtomicU64,
 }
@@ -64,6 +65,8 @@ pub(crate) struct Unsent {
     outbox: Rc<Outbox>,
     bytes: Vec<u8>,
     sent: usize,
+    /// The number of watch events that it has.
+    events: usize,
     period: usize,
     /// A large answer is counted by this, and not by the outbox.
     reservation: Option<OwnedSemaphorePermit>,
@@ -110,6 +113,7 @@ impl Outbox {
             outbox: self.clone(),
             bytes,
             sent: 0,
+            events: 0,
             period: self.enter_period(),
             reservation,
             stream: None,
@@ -137,6 +141,12 @@ impl Outbox {
 }
 
 impl Unsent {
+    pub(crate) fn with_events(mut self, events: usize) -> Self {
+        self.events = events;
+        self.outbox.traffic.unsent_events.fetch_add(events, Relaxed);
+        self
+    }
+
     /// For the only message of an answer. Its request has left all other limits, but its stream lasts until it is sent.
     pub(crate) fn count_stream(&mut self) {
         self.stream = Some(self.outbox.backlog.hold(STREAM_BYTES));
@@ -169,6 +179,9 @@ impl Buf for Unsent {
 impl Drop for Unsent {
     fn drop(&mut self) {
         self.outbox.leave_period(self.period);
+        if self.events > 0 {
+            self.outbox.traffic.unsent_events.fetch_sub(self.events, Relaxed);
+        }
         if self.reservation.is_none() {
             self.outbox.bytes.update(|unsent| unsent - self.bytes.len());
             self.outbox.traffic.unsent_bytes.fetch_sub(self.bytes.len(), Relaxed);

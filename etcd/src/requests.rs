@@ -1,6 +1,7 @@
 //! The requests that a client sends on a stream.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -25,6 +26,7 @@ const LARGE_JSON_ATTEMPTS_MAX: usize = 8;
 
 pub(crate) struct Requests {
     worker: Rc<Worker>,
+    method: Method,
     wire: Wire,
     bytes_max: usize,
     body: RequestBody,
@@ -46,6 +48,7 @@ impl Requests {
     pub(crate) fn new(call: &Call, body: RequestBody) -> Self {
         Self {
             worker: call.worker.clone(),
+            method: call.method,
             wire: call.wire,
             bytes_max: if call.method == Method::Watch { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX },
             body: body
@@ -95,6 +98,7 @@ impl Requests {
             return Ok(None);
         };
         self.received.advance(bytes);
+        self.worker.shared.counters[self.method as usize].streamed_in.fetch_add(1, Relaxed);
         if self.large.take().is_some() || self.received.is_empty() {
             // Frees the buffer.
             self.received = self.received[..].into();

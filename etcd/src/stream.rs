@@ -1,9 +1,10 @@
 //! Answers of many messages, and what ends them besides their client.
 
 use std::future::Future;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures::stream::{unfold, FuturesUnordered, Stream, StreamExt};
+use futures::stream::{unfold, FuturesUnordered, Stream, StreamExt, TryStreamExt};
 use tokio::time::sleep;
 use tonic::Code;
 use vaultdb_actors::{leader_lost, withdrawn, LagCheck, WorkerHandle, LEADERLESS_MAX, SECOND_CLUSTER};
@@ -28,6 +29,10 @@ pub(crate) fn answer(
     let place = places.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)?;
     // In such a set, it is polled only after it has been woken, and not for each message.
     let ended = FuturesUnordered::from_iter([ended(call)]);
+    let counters = shared.counters[call.method as usize].clone();
+    let messages = messages.inspect_ok(move |_| {
+        counters.streamed_out.fetch_add(1, Relaxed);
+    });
     let state = (messages.boxed_local(), ended, call.take_open(), place);
     // The client then signs in again, and resumes the watches that it still may have. After `INVALID_TOKEN` it would give up all of them.
     let user_resumes = call.method == Method::Watch && call.wire == Wire::Grpc && call.caller.is_user();

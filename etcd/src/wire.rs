@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Version};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::Serialize;
 use tonic::Code;
 
 use crate::error::Error;
+use crate::json_mapping::normalize;
 
 /// Before each gRPC message: whether it is compressed, and its length.
 pub(crate) const FRAME_HEAD_BYTES: usize = 5;
@@ -57,12 +58,8 @@ impl Wire {
     pub(crate) fn decode_first<T: Message>(self, bytes: &[u8]) -> Result<Option<(T, usize)>, Error> {
         if self == Wire::Json {
             let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-            let mut messages = serde_json::Deserializer::from_slice(json).into_iter();
-            return match messages.next() {
-                Some(Ok(message)) => Ok(Some((message, bytes.len() - json.len() + messages.byte_offset()))),
-                Some(Err(error)) if !error.is_eof() => Err(Error::invalid(error)),
-                _ => Ok(None),
-            };
+            let first = decode_json(json).map_err(Error::invalid)?;
+            return Ok(first.map(|(message, length)| (message, bytes.len() - json.len() + length)));
         }
         let Some(([compressed, length @ ..], rest)) = bytes.split_first_chunk::<FRAME_HEAD_BYTES>() else {
             return Ok(None);
@@ -100,6 +97,27 @@ impl Wire {
             Wire::Grpc => self.encode(message),
             Wire::Json => [STREAMED_JSON[0], &self.encode(message), STREAMED_JSON[1]].concat(),
         }
+    }
+}
+
+/// Like [`Wire::decode_first`].
+fn decode_json<T: Message>(json: &[u8]) -> serde_json::Result<Option<(T, usize)>> {
+    match first_value(json) {
+        // Most requests need no rewriting, so they are read only once.
+        Err(_) => {
+            let Some((IgnoredAny, length)) = first_value(json)? else { return Ok(None) };
+            Ok(first_value(&normalize(&json[..length]))?.map(|(message, _)| (message, length)))
+        }
+        first => first,
+    }
+}
+
+fn first_value<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<Option<(T, usize)>> {
+    let mut values = serde_json::Deserializer::from_slice(json).into_iter();
+    match values.next() {
+        Some(Ok(value)) => Ok(Some((value, values.byte_offset()))),
+        Some(Err(error)) if !error.is_eof() => Err(error),
+        _ => Ok(None),
     }
 }
 

@@ -76,8 +76,8 @@ def three_etcds():
     return start(clusters.Etcd, str(ETCD_RELEASE / "etcd"), NODES_MAX, QUICK_ETCD | careful)
 
 
-def vaultdb(kind=clusters.VaultDbAsEtcd, nodes=1):
-    return start(kind, VAULTDB, nodes, CALM_VAULTDB)
+def vaultdb(kind=clusters.VaultDbAsEtcd, nodes=1, **settings):
+    return start(kind, VAULTDB, nodes, CALM_VAULTDB | settings)
 
 
 def url(cluster, node=0):

@@ -150,3 +150,43 @@ def test_a_body_may_have_a_byte_order_mark(vaultdb, path, encoding):
         connection.request("POST", f"/v3/{path}", body.encode(encoding))
         answer = json.load(connection.getresponse())
     assert "header" in answer.get("result", answer), answer
+
+
+def test_null_and_whole_numbers_with_a_fraction_are_taken(vaultdb):
+    assert '"ID": "77"' in call(vaultdb, "lease/grant", {"ID": 77.0, "TTL": 3600.0})
+    call(vaultdb, "kv/put", {"key": b"a", "value": None, "lease": 77})
+    read = {"request_range": {"key": b"a", "range_end": None, "sort_order": None, "limit": 1e3}}
+    assert '"lease": "77"' in call(vaultdb, "kv/txn", {"compare": None, "success": [read]})
+    assert ": 400 " in call(vaultdb, "lease/grant", {"TTL": 60.5})
+
+
+@pytest.mark.parametrize(("memory", "has_one_message"), [("2GiB", True), ("256MiB", False)])
+def test_each_message_of_a_watch_is_one_chunk(memory, has_one_message):
+    keys = [b"%04d" % number + b"k" * 3_000 for number in range(3_000)]
+    with servers.vaultdb(VAULTDB_MEMORY_BYTES_MAX=memory) as vaultdb:
+        for first in range(0, len(keys), 100):
+            call(vaultdb, "kv/txn", {"success": [{"request_put": {"key": key}} for key in keys[first : first + 100]]})
+        with send(vaultdb, "watch", {"create_request": EVERYTHING[1]}) as connection:
+            response = connection.getresponse()
+
+            def next_chunk():
+                return json.loads(response.fp.read(int(response.fp.readline(), 16) + 2))["result"]
+
+            assert next_chunk()["created"]
+            call(vaultdb, "kv/deleterange", EVERYTHING[1])
+            messages = [next_chunk()]
+            while messages[-1].get("fragment"):
+                messages.append(next_chunk())
+    assert [base64.b64decode(event["kv"]["key"]) for message in messages for event in message["events"]] == keys
+    assert (len(messages) == 1) == has_one_message
+
+
+def test_a_physical_compaction_is_not_timed_and_its_messages_are_counted(vaultdb):
+    for revision, is_physical in [(2, False), (3, True)]:
+        call(vaultdb, "kv/put", {"key": b"a"})
+        call(vaultdb, "kv/compaction", {"revision": revision, "physical": is_physical})
+    with contextlib.closing(http.client.HTTPConnection(vaultdb.etcd_endpoint(0), timeout=servers.WAIT_SECONDS_MAX)) as connection:
+        connection.request("GET", "/metrics")
+        page = connection.getresponse().read().decode()
+    counts = dict(re.findall(r'^grpc_server_(\w+)\{grpc_method="Compact",[^}]*"unary"\} (\d+)$', page, re.MULTILINE))
+    assert [counts[name] for name in ("handling_seconds_count", "msg_received_total", "msg_sent_total")] == ["1", "2", "2"]

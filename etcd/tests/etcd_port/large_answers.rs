@@ -252,7 +252,12 @@ fn a_range_that_cannot_be_finished_is_aborted() {
 
 #[test]
 fn a_large_revision_arrives_in_one_message_or_in_fragments() {
-    run(little_memory, async |server| {
+    // A message in JSON may take half of the memory for responses.
+    let fits_message = |plan: &mut Plan| {
+        little_memory(plan);
+        plan.node.shares.answer_bytes *= 2;
+    };
+    run(fits_message, async |server| {
         let client = Client::connect(server).await;
         let start = fill(server, 0..100, 300) + 1;
         let create = |fragment| json!({ "key": A, "range_end": B, "prev_kv": true, "start_revision": start, "fragment": fragment });

@@ -108,7 +108,8 @@ pub(crate) async fn txn(txn: TxnRequest, call: &mut Call) -> Result<AnswerBody, 
     Ok(call.reply_with(reservation, move || response::txn(header, answer)).await)
 }
 
-pub(crate) async fn compact(request: CompactionRequest, call: &Call) -> Result<AnswerBody, Error> {
+pub(crate) async fn compact(request: CompactionRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    call.waits = request.physical;
     let oldest = u64::try_from(request.revision).map_err(|_| Error::COMPACTED)?;
     let revision = vaultdb_actors::compact(&call.writer(), oldest, call.deadline).await?;
     if request.physical {

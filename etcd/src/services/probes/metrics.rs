@@ -34,6 +34,12 @@ pub(super) async fn page(worker: &Worker) -> String {
     }
     let watchers = watch_stats(&worker.node).watchers;
     page.gauge("etcd_debugging_mvcc_watcher_total", "Open watches of this node, on both ports.", watchers);
+    let help = "Events in messages that watching clients have not read yet.";
+    page.gauge(
+        "etcd_debugging_mvcc_pending_events_total",
+        help,
+        worker.shared.traffic.unsent_events.load(Relaxed),
+    );
     write_calls(&mut page, &worker.shared);
     write_process(&mut page);
     page.text
@@ -44,6 +50,9 @@ fn write_process(page: &mut Page) {
         page.gauge("process_resident_memory_bytes", "Memory of the process in RAM.", process.resident_bytes);
         page.gauge("process_open_fds", "Open files and sockets of the process.", process.open_files);
         page.gauge("process_max_fds", "Limit of open files.", process.open_files_max.unwrap_or(u64::MAX));
+    }
+    if let Ok(bytes) = LinuxStats::virtual_bytes() {
+        page.gauge("process_virtual_memory_bytes", "Address space of the process.", bytes);
     }
     if let Some(times) = LinuxStats::times() {
         page.counter("process_cpu_seconds_total", "Processor time of the process.", times.used.as_secs_f64());
@@ -88,6 +97,12 @@ fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
         .clone()
         .filter_map(|peer| Some((format!("{:x}", peer.member.id), peer.traffic.as_ref()?)))
         .collect();
+    let local = format!("{:x}", cluster.node.id);
+    let mut family = page.family("etcd_network_active_peers", "gauge", "Whether a peer is reachable.");
+    for peer in others.clone() {
+        let remote = format!("{:x}", peer.member.id);
+        family.value(&[("Local", &local), ("Remote", &remote)], u8::from(peer.reachable));
+    }
     let mut family = page.family("etcd_network_peer_sent_bytes_total", "counter", "Bytes sent to a peer.");
     peers.iter().for_each(|(id, traffic)| family.value(&[("To", id)], traffic.sent_bytes));
     let help = "Bytes received from a peer.";
@@ -169,14 +184,40 @@ fn write_calls(page: &mut Page, shared: &Shared) {
             family.value(&[&[("grpc_code", code.as_str())], &labels(*method)[..]].concat(), count);
         }
     }
+    let succeeded = |method: Method| shared.counters[method as usize].calls().ended[Code::Ok as usize];
+    page.counter(
+        "etcd_mvcc_range_total",
+        "Calls that have read keys.",
+        succeeded(Method::Range) + succeeded(Method::RangeStream),
+    );
+    page.counter("etcd_mvcc_txn_total", "Transactions through this node.", succeeded(Method::Txn));
+    let mut family = page.family("grpc_server_msg_received_total", "counter", "Messages from clients.");
+    calls.iter().for_each(|(method, _)| family.value(&labels(*method), messages(shared, *method).0));
+    let mut family = page.family("grpc_server_msg_sent_total", "counter", "Messages to clients.");
+    calls.iter().for_each(|(method, _)| family.value(&labels(*method), messages(shared, *method).1));
     let help = "Time from the request headers to the response, of unary calls.";
     let mut family = page.family("grpc_server_handling_seconds", "histogram", help);
     for (method, totals) in calls {
-        // The wait for a lock is no sign of a slow node.
+        // These always wait on purpose, so their histograms are empty.
         let waits = matches!(method, Method::Lock | Method::Campaign);
         if totals.started > 0 && grpc_type(method) == UNARY && !waits {
             family.histogram(&labels(method), &shared.counters[method as usize].latency());
         }
+    }
+}
+
+/// Returns the numbers of received and of sent messages.
+fn messages(shared: &Shared, method: Method) -> (u64, u64) {
+    let counters = &shared.counters[method as usize];
+    let (received, sent) = (counters.streamed_in.load(Relaxed), counters.streamed_out.load(Relaxed));
+    match method {
+        // Responses to keepalives are sent together, one for each request.
+        Method::LeaseKeepAlive => (received, received),
+        Method::Watch => (received, sent),
+        _ if grpc_type(method) == UNARY => {
+            (counters.calls().started, counters.calls().ended[Code::Ok as usize])
+        }
+        _ => (counters.calls().started, sent),
     }
 }
 

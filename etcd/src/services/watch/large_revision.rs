@@ -1,23 +1,34 @@
-//! Sends a revision that a watch yields in parts: as fragments if the client allows them, otherwise as pieces of one message.
+//! Sends a revision that a watch yields in parts: as fragments if the client allows them, otherwise as one message. In gRPC
+//! that is sent in pieces. In JSON it is gathered first, because clients of the gateway take each HTTP chunk for a message.
 //!
 //! Invariant: after the first part, any error ends the whole stream. The client then drops what it has, and resumes before the
 //! revision.
 
-use vaultdb_actors::Watch;
+use std::time::{Duration, Instant};
+
+use tokio::sync::OwnedSemaphorePermit;
+use vaultdb_actors::{reserve_message, Watch};
 use vaultdb_kv::{ReadError, Refusal, Revision};
 
-use super::notice::{self, binary_size, Notice};
+use super::notice::{self, encoded_size, Notice, ENVELOPE_BYTES};
 use crate::call::Call;
 use crate::error::Error;
+use crate::outbox::Unsent;
 use crate::wire::Wire;
+
+/// Watchers of the same revision take turns, and each keeps its memory until its client has read the message.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct LargeRevision {
     /// The message for the revision. Between two parts, it holds no events.
     notice: Notice,
-    /// The beginning of the message, until it is sent.
-    head: Option<Vec<u8>>,
+    /// The encoded part of the message that is not sent yet.
+    out: Vec<u8>,
     /// The size of the events that the announced length of the message still has room for. It is `None` if no length was announced.
     unsent_bytes: Option<u64>,
+    /// The memory in which a JSON message is gathered.
+    reservation: Option<OwnedSemaphorePermit>,
+    event_count: usize,
     is_complete: bool,
 }
 
@@ -27,25 +38,33 @@ impl LargeRevision {
     /// The inner error means that it cannot be sent. It holds the revision from which the client can watch again, after it has listed its
     /// keys.
     pub(super) async fn begin(
-        notice: Notice,
+        mut notice: Notice,
         revision: Revision,
         watch: &Watch,
-        wire: Wire,
+        call: &Call,
     ) -> Result<Result<Self, Revision>, Error> {
-        let with_before = notice.format.with_before;
-        let mut head = Vec::new();
+        let (wire, with_before) = (call.wire, notice.format.with_before);
         let mut events_bytes = 0;
-        // A gRPC message begins with its length, so the events of a single message must be measured before they are sent.
-        let has_length = wire == Wire::Grpc && !notice.format.in_fragments;
-        if has_length {
-            events_bytes = match watch.measure_parts(move |event| binary_size(event, with_before)).await {
-                Err(ReadError::Refused(Refusal::Compacted { oldest })) => return Ok(Err(oldest)),
-                measured => measured.map_err(Error::of_later_part)?,
-            };
+        if !notice.format.in_fragments {
+            events_bytes =
+                match watch.measure_parts(move |event| encoded_size(wire, event, with_before)).await {
+                    Err(ReadError::Refused(Refusal::Compacted { oldest })) => return Ok(Err(oldest)),
+                    measured => measured.map_err(Error::of_later_part)?,
+                };
         }
-        let unsent_bytes = has_length.then_some(events_bytes);
-        Ok(match notice::open(wire, &notice.response, events_bytes, &mut head) {
-            Ok(()) => Ok(Self { notice, head: Some(head), unsent_bytes, is_complete: false }),
+        let mut out = Vec::new();
+        let mut reservation = None;
+        if wire == Wire::Json && !notice.format.in_fragments {
+            let bytes = events_bytes + ENVELOPE_BYTES as u64;
+            let reserved = reserve_message(&call.worker.node, bytes, Instant::now() + MEMORY_WAIT_MAX).await;
+            reservation = reserved.map_err(Error::of_later_part)?;
+            notice.format.in_fragments = reservation.is_none();
+            out.reserve_exact(reservation.as_ref().map_or(0, OwnedSemaphorePermit::num_permits));
+        }
+        // A gRPC message begins with its length.
+        let unsent_bytes = (wire == Wire::Grpc && !notice.format.in_fragments).then_some(events_bytes);
+        Ok(match notice::open(wire, &notice.response, events_bytes, &mut out) {
+            Ok(()) => Ok(Self { notice, out, unsent_bytes, reservation, event_count: 0, is_complete: false }),
             // No message can hold the revision, so the client must continue after it.
             Err(_) => Err(revision + 1),
         })
@@ -59,33 +78,38 @@ impl LargeRevision {
         self.is_complete
     }
 
-    /// Returns the next encoded part, or `None` if the connection has no room for it.
-    pub(super) async fn next(&mut self, watch: &mut Watch, call: &Call) -> Result<Option<Vec<u8>>, Error> {
+    /// Returns the next encoded part, or `None` if the connection has no room for it, or if the message is still being gathered.
+    pub(super) async fn next(&mut self, watch: &mut Watch, call: &Call) -> Result<Option<Unsent>, Error> {
         let events = watch.next().await.map_err(|error| {
             log::warn!("a watch stream was aborted inside a revision: {error}");
             Error::READ_TIMED_OUT
         })?;
-        if !call.client.outbox.has_room() {
+        let outbox = &call.client.outbox;
+        if self.reservation.is_none() && !outbox.has_room() {
             watch.put_back(events);
             return Ok(None);
         }
         self.is_complete = !events.last().is_some_and(|last| last.is_continued());
+        let count = events.len();
         if self.notice.format.in_fragments {
             self.notice.events = events;
             let fragments = self.notice.encode(call.wire);
             self.notice.events = Vec::new();
-            return Ok(Some(fragments));
+            return Ok(Some(outbox.add(fragments, None).with_events(count)));
         }
-        let is_first = self.head.is_some();
-        let mut out = self.head.take().unwrap_or_default();
-        let head_bytes = out.len();
-        notice::push_events(call.wire, &events, self.notice.format, is_first, &mut out);
-        self.count_sent((out.len() - head_bytes) as u64)?;
+        let earlier_bytes = self.out.len();
+        notice::push_events(call.wire, &events, self.notice.format, self.event_count == 0, &mut self.out);
+        self.event_count += count;
+        self.count_sent((self.out.len() - earlier_bytes) as u64)?;
         if self.is_complete {
-            notice::close(call.wire, &mut out);
+            notice::close(call.wire, &mut self.out);
+        } else if self.reservation.is_some() {
+            return Ok(None);
         }
+        let mut out = std::mem::take(&mut self.out);
         out.shrink_to_fit();
-        Ok(Some(out))
+        let count = if self.reservation.is_some() { self.event_count } else { count };
+        Ok(Some(outbox.add(out, self.reservation.take()).with_events(count)))
     }
 
     /// Fails if the events no longer have the announced length. After a compaction at their revision, the cleanup or a snapshot

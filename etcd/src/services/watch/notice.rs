@@ -22,7 +22,7 @@ const FRAGMENT_BYTES_MAX: usize = 1536 * 1024;
 /// The number of the field `events`.
 const EVENTS_TAG: u32 = 11;
 /// A generous estimate of the size of a message without its events.
-const ENVELOPE_BYTES: usize = 256;
+pub(super) const ENVELOPE_BYTES: usize = 256;
 /// Watchers share the gRPC encoding of events up to this size. Encoding a larger event is mostly copying its values, which a shared
 /// encoding would not save.
 const SHARED_BYTES_MAX: usize = 1_024;
@@ -107,7 +107,8 @@ impl Notice {
         for (count, change) in events.iter().enumerate() {
             binary_bytes += shared_binary(change, with_before)
                 .map_or_else(|| binary_size(change, with_before), Bytes::len);
-            if in_fragments && count > 0 && binary_bytes > FRAGMENT_BYTES_MAX {
+            // JSON has no limit, and two messages would share one HTTP chunk.
+            if in_fragments && wire == Wire::Grpc && count > 0 && binary_bytes > FRAGMENT_BYTES_MAX {
                 return (count, bytes);
             }
             bytes = match wire {
@@ -163,8 +164,16 @@ pub(super) fn close(wire: Wire, out: &mut Vec<u8>) {
     }
 }
 
+/// Returns the size of an event in a message, with its separator.
+pub(super) fn encoded_size(wire: Wire, change: &KeyEvent, with_before: bool) -> usize {
+    match wire {
+        Wire::Grpc => binary_size(change, with_before),
+        Wire::Json => json(change, with_before).len() + 1,
+    }
+}
+
 /// Returns the size of an event in a gRPC message.
-pub(super) fn binary_size(change: &KeyEvent, with_before: bool) -> usize {
+fn binary_size(change: &KeyEvent, with_before: bool) -> usize {
     message::encoded_len(EVENTS_TAG, &event(change, with_before))
 }
 

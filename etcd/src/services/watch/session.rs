@@ -56,8 +56,7 @@ impl Session {
                 return Ok(None);
             }
             self.call.client.outbox.wait_for_room().await;
-            if let Some(bytes) = self.next_bytes().await? {
-                let unsent = self.call.client.outbox.add(bytes, None);
+            if let Some(unsent) = self.next_message().await? {
                 // Nothing that was written after a revocation reaches its token.
                 self.call.caller.recheck(&self.call.worker.node).await?;
                 return Ok(Some(unsent));
@@ -66,11 +65,11 @@ impl Session {
     }
 
     /// Events are encoded only if there is room for them. Otherwise they are put back, so that a waiting stream holds none.
-    async fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, Error> {
+    async fn next_message(&mut self) -> Result<Option<Unsent>, Error> {
         if let Some(large) = &mut self.large {
-            let bytes = Box::pin(large.next(self.watches.get(large.watch_id()), &self.call)).await?;
+            let part = Box::pin(large.next(self.watches.get(large.watch_id()), &self.call)).await?;
             self.large.take_if(|large| large.is_complete());
-            return Ok(bytes);
+            return Ok(part);
         }
         let notice = match self.compacted.take() {
             Some(compacted) => Some(compacted),
@@ -78,15 +77,18 @@ impl Session {
         };
         let Some(mut notice) = notice else { return Ok(None) };
         notice.response.header = self.call.worker.header(notice.revision);
-        let Some(last) = notice.events.last() else { return Ok(Some(notice.encode(self.call.wire))) };
+        let encode = || {
+            self.call.client.outbox.add(notice.encode(self.call.wire), None).with_events(notice.events.len())
+        };
+        let Some(last) = notice.events.last() else { return Ok(Some(encode())) };
         let (id, revision, is_part) = (notice.response.watch_id, last.revision, last.is_continued());
         if !is_part && self.call.client.outbox.has_room() {
-            return Ok(Some(notice.encode(self.call.wire)));
+            return Ok(Some(encode()));
         }
         let watch = self.watches.get(id);
         watch.put_back(std::mem::take(&mut notice.events));
         if is_part {
-            match Box::pin(LargeRevision::begin(notice, revision, watch, self.call.wire)).await? {
+            match Box::pin(LargeRevision::begin(notice, revision, watch, &self.call)).await? {
                 Ok(large) => self.large = Some(large.into()),
                 Err(oldest) => {
                     self.watches.remove(id);
