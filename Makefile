@@ -45,7 +45,7 @@ given-binary:
 		{ echo "VAULTDB_BINARY=$(VAULTDB_BINARY) is not an executable file. Correct the path, or unset the variable to build one." >&2; exit 1; }
 
 .PHONY: clean-cache
-clean-cache: ## Empty ~/.cache/vaultdb: compiled dependencies, passed steps, and the programs of the tests
+clean-cache: ## Empty ~/.cache/vaultdb: compiled dependencies and the programs of the tests
 	@rm -rf "$${XDG_CACHE_HOME:-$$HOME/.cache}/vaultdb"
 
 .PHONY: run

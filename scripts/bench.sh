@@ -13,24 +13,16 @@
 #   large       counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
 #   cached      random reads among 2,000,000 keys, compared with 200,000
 #   huge        20 GB on three nodes with 1 GiB of memory each; needs Docker
-#   lists       writes while a client lists 100,000 keys of 1 KiB
 #   search      searches, folders and a move with up to 1,000,000 keys
-#   counters    increments of one key, compared with puts
-#   scrub       writes while the leader verifies its data
 #   recovery    time to form a cluster, fail over, restart and join, compared with etcd
 #   spread      reads over five nodes that each have a tenth of a processor
-#   soak        memory of five nodes under a long load
 #   watchers    10,000 watchers of one key, and writes while 1,000 watchers resume
-#   leases      the cost of keepalives, and writes while 100,000 leases expire at once
-#   profile     where the time of a write goes, by thread and by stage
 #   against     this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
 #   tls         a secure cluster compared with a plain one
 #   python      the processor time of a read in the Python clients, compared with http.client
-#   copy        `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   follow      the first copy from etcd compared with make-mirror, the promotion, and the lag of a standby
 #   backup      the time to save and restore a whole store, compared with etcd and a copy of the files
 #   archive     the continuous backup: its cost, the seconds lost with all nodes, and a restore compared with etcd
-#   log         the Raft log alone
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -83,18 +75,14 @@ cost)
     [[ " $*" == *" --vaultdb"* ]] || cargo build --profile sim --locked --quiet -p vaultdb-sim
     PYTHONPATH=scripts/lib exec python3 -B bench/suites/cost.py --sim "$target/sim/sim" --data "$target/bench/cost" "$@"
     ;;
-log)
-    scripts/install-deps.sh >&2
-    exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
-    ;;
-archive | backup | compare | crowd | huge | large | lists | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+archive | backup | compare | crowd | huge | large | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
 *) scripts/install-deps.sh --python >&2 ;;
 esac
 
 say "building"
 case "$name" in
-archive | backup | compare | crowd | large | lists | network | objects | recovery) prepare_etcd ;;
+archive | backup | compare | crowd | large | network | objects | recovery) prepare_etcd ;;
 huge) build_etcd_load ;;
 follow)
     etcd="$(scripts/etcd-release.sh --bench)/etcd"
@@ -120,8 +108,6 @@ esac
 build --bin vaultdb
 case "$name" in
 summary | writes | reads | compare) suite=(bench/suites/throughput.py --rows "$name") ;;
-# copy.py would hide Python's module of that name.
-copy) suite=(bench/suites/copy_keys.py) ;;
 python) suite=(bench/suites/python_client.py) ;;
 *) suite=("bench/suites/$name.py") ;;
 esac

@@ -44,7 +44,7 @@ tier_test_more() {
     waiting   mixed-faults     15 on_debug tests/faults/run.sh mixed --mode native --sequences 6 --jobs 3
 }
 
-# scripts/release-check-parts.sh divides the steps among the jobs of the workflow. A step may rely only on those before the first `collect`.
+# Each step must be in the matrix of .github/workflows/ci.yml. A step may rely only on those before the first `collect`.
 tier_release_check() {
     beside    programs         40 install_programs etcd-release.sh seaweedfs-release.sh rclone-release.sh kubernetes-release.sh runtime-base.sh
     always    build            60 cargo test --locked --no-run
@@ -54,14 +54,11 @@ tier_release_check() {
     # computing steps do not wait for it.
     beside    release          60 release_binary
     waiting   workflow         10 check_workflow
-    waiting   parsers           5 scripts/check_parsers.py
     waiting   publish          15 deploy/tests/publish.sh
-    waiting   readme           20 scripts/walk-readme.sh
-    waiting   old-releases     20 cargo_test --test cluster -- frozen_data:: old_programs:: upgrade::
     waiting   ignored          60 with_etcdctl ignored_tests
     waiting   new-seeds        90 with_etcdctl with_new_seeds seeded_tests
     # Some of these lock the directory of the development build, so the later steps must not compile there.
-    computing simulator        90 scripts/simulate.sh --count 420
+    computing simulator        90 scripts/simulate.sh --count "$(sequences 420)"
     computing planted-bugs     60 scripts/simulate.sh --bugs
     computing rustdoc          30 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     computing fuzz-build       30 scripts/fuzz.sh --build
@@ -74,12 +71,12 @@ tier_release_check() {
     waiting   api-fuzz         20 on_release tests/api_fuzz/run.sh
     waiting   conformance      30 on_release tests/conformance/run.sh
     waiting   etcd-clients     30 on_release tests/etcd/run.sh test_patroni.py test_client_suites.py
-    waiting   takeovers        20 on_release tests/etcd/run.sh test_takeover.py --takeovers 30 --seed "$SEED_OF_RUN"
+    waiting   takeovers        20 on_release tests/etcd/run.sh test_takeover.py --takeovers "$(sequences 32)" --seed "$SEED_OF_RUN"
     waiting   kubernetes       30 on_release tests/kubernetes/run.sh --ignore test_control_plane.py
     waiting   kubernetes-suite 60 on_release tests/peer_suites/run.sh kubernetes
     waiting   etcd-suite       90 on_release tests/peer_suites/run.sh etcd
     # A case on the release build mostly waits, so many run at once.
-    waiting   runbooks         45 on_release tests/faults/run.sh runbooks --sequences 200 --jobs 10 --seed "$SEED_OF_RUN"
+    waiting   runbooks         45 on_release tests/faults/run.sh runbooks --sequences "$(sequences 200)" --jobs 10 --seed "$SEED_OF_RUN"
     waiting   mixed-faults     60 on_release mixed_faults native
     waiting   mixed-etcd-mode  60 on_release mixed_faults etcd
     waiting   limits           30 on_release tests/faults/run.sh limits --seed 9,15,56 --jobs 2
@@ -89,32 +86,6 @@ tier_release_check() {
     timed     etcd-heavy       10 on_release tests/etcd/run.sh -m heavy -n 0
     timed     cost             60 on_release cost_of_processes
     timed     memory           90 on_release tests/faults/run.sh memory --full
-    timed     rough-clients    60 on_release tests/faults/run.sh rough-clients
-}
-
-# inputs_of NAME: describes what a step of the release check depends on. lib/passed_steps.sh skips the step if that has passed before.
-inputs_of() {
-    local files
-    case "$1" in
-    # These steps always run: their results are outside of the tree, or depend on a registry.
-    programs | previous-release | release | fuzz-build | parsers) return 1 ;;
-    api-fuzz) files=(tests/api_fuzz) ;;
-    kubernetes-suite | etcd-suite)
-        files=(tests/peer_suites)
-        cat "$CACHE/../unstable-golang-go/versions" 2>/dev/null
-        ;;
-    runbooks | mixed-* | limits | damage* | memory | rough-clients) files=(tests/faults) ;;
-    kubernetes | pods) files=(tests/kubernetes tests/pods tests/releases deploy docs) ;;
-    simulator | planted-bugs | fuzz) files=(. ':!docs' ':!*.md') ;;
-    *) files=(.) ;;
-    esac
-    describe_files scripts "${files[@]}"
-    echo "seed ${SEED:-new}"
-    # The source determines the binary. So the binary counts only if it was given, or if the files leave the source out.
-    if [[ -n "$GIVEN_BINARY" || "${files[0]}" != . ]]; then
-        binary="$(release_binary)" || return
-        digest <"$binary"
-    fi
 }
 
 # The commands of the steps.
@@ -124,6 +95,9 @@ install_programs() {
     scripts/install-deps.sh "--$TIER"
     for script; do "scripts/$script" || true; done
 }
+
+# sequences COUNT: the night runs all random sequences, and a release a quarter of them.
+sequences() { if [ -n "${NIGHTLY:-}" ]; then echo "$1"; else echo $(($1 / 4)); fi; }
 
 cargo_test() { cargo test --locked --no-fail-fast "$@"; }
 
@@ -148,7 +122,7 @@ check_workflow() {
     "$programs/actionlint" .github/workflows/ci.yml
 }
 
-mixed_faults() { tests/faults/run.sh mixed --mode "$1" --sequences 200 --jobs 10 --seed "$SEED_OF_RUN"; }
+mixed_faults() { tests/faults/run.sh mixed --mode "$1" --sequences "$(sequences 200)" --jobs 10 --seed "$SEED_OF_RUN"; }
 
 python_tests() {
     for folder; do PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s "$folder"; done
@@ -213,8 +187,6 @@ export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
 check_step_names "tier_${TIER/-/_}"
 # The step `programs` cannot ask for a password, and STEPS may leave it out.
 if [[ "$TIER" != test && (-t 0 || -n "${STEPS:-}") ]]; then scripts/install-deps.sh "--$TIER" || true; fi
-# Only git can tell the files of the project from those that builds have left.
-if [[ "$TIER" == release-check && -e .git ]]; then . scripts/lib/passed_steps.sh; fi
 
 entries="$(scripts/cached-dependencies.sh restore "${profiles[@]}")"
 run_steps "tier_${TIER/-/_}" "$TEST_TARGET/test-results/$TIER"

@@ -112,30 +112,25 @@ jobs:
           if-no-files-found: error
           retention-days: 7
 
-  release-check-parts:
-    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 5
-    outputs:
-      parts: ${{ steps.divide.outputs.parts }}
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - id: divide
-        run: |
-          parts="$(scripts/release-check-parts.sh)"
-          echo "parts=$parts" >>"$GITHUB_OUTPUT"
-
+  # A job stays below GitHub's limit of six hours even if all its steps run into their timeouts.
   release-check:
-    name: release-check (${{ matrix.part.steps }})
-    needs: [packages, release-check-parts]
+    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    needs: packages
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(needs.release-check-parts.outputs.parts) }}
+        steps:
+          - release workflow publish ignored
+          - new-seeds simulator
+          - planted-bugs rustdoc fuzz-build fuzz demo demo-containers
+          - compose packages
+          - pods api-fuzz conformance etcd-clients takeovers
+          - kubernetes kubernetes-suite etcd-suite
+          - runbooks mixed-faults mixed-etcd-mode limits
+          - damage damage-etcd-mode etcd-heavy
+          - cost memory
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.part.minutes }}
+    timeout-minutes: 330
     steps:
       - uses: actions/checkout@v5
         with:
@@ -150,7 +145,8 @@ jobs:
         run: tar -xzf dist/vaultdb-*-x86_64.tar.gz --strip-components=1 -C "$RUNNER_TEMP"
       - run: make release-check
         env:
-          STEPS: ${{ matrix.part.preparation }} ${{ matrix.part.steps }}
+          STEPS: programs build previous-release ${{ matrix.steps }}
+          NIGHTLY: ${{ github.event_name == 'schedule' && 'true' || '' }}
           VAULTDB_BINARY: ${{ runner.temp }}/vaultdb
           # These need root, and the pods also cgroups of version 1.
           EXPECTED_SKIPS: |

@@ -21,7 +21,7 @@ always() {
 
 waiting() {
     select_step "$1" || return 0
-    run_unless_passed "$@"
+    run_step "$@"
 }
 
 computing() {
@@ -34,12 +34,12 @@ computing() {
 timed() {
     select_step "$1" || return 0
     collect
-    run_unless_passed "$@"
+    run_step "$@"
 }
 
 beside() {
     select_step "$1" || return 0
-    in_background run_unless_passed "$@"
+    in_background run_step "$@"
     background+=("$1")
 }
 
@@ -79,30 +79,7 @@ run_after() {
     fi
     # With this policy, the kernel prefers every other process.
     chrt --idle --pid 0 "$BASHPID"
-    run_unless_passed "${@:2}"
-}
-
-# passed_steps.sh replaces these four functions, to remember the steps that have passed.
-entry_of_pass() { false; }
-has_passed() { false; }
-forget_passes() { true; }
-remember_pass() { true; }
-
-run_unless_passed() {
-    local name="$1" entry
-    entry="$(entry_of_pass "$name")" || entry=""
-    if [ -n "$entry" ] && has_passed "$entry"; then
-        printf '%7s %9s  %s\n' earlier "" "$name" >>"$RESULTS/durations"
-        touch "$RESULTS/$name.passed"
-        return
-    fi
-    # If the step fails now, such as with a new seed, no earlier pass may hide that from the next run.
-    forget_passes "$name"
-    run_step "$@"
-    # A step that has left a test out must run again, or the next report would not say so.
-    if [[ -n "$entry" && -e "$RESULTS/$name.passed" && ! -s "$RESULTS/$name.skipped" && ! -s "$RESULTS/$name.warnings" ]]; then
-        remember_pass "$name" "$entry"
-    fi
+    run_step "${@:2}"
 }
 
 # The command may be a function. `timeout` signals its whole process group.

@@ -12,11 +12,9 @@ LIB = Path(__file__).resolve().parents[1] / "lib"
 INHERITED = {name: os.environ[name] for name in ("PATH", "HOME", "CARGO_HOME", "RUSTUP_HOME") if name in os.environ}
 
 
-def run(steps, tree=None, **variables):
+def run(steps, **variables):
     script = f"""
         for name in cache skip steps; do . "{LIB}/$name.sh"; done
-        if [ -e .git ]; then . "{LIB}/passed_steps.sh"; fi
-        inputs_of() {{ [ "$1" != unknown ] && describe_files "$1" && {{ cat "${{BINARY:-}}" 2>/dev/null || true; }}; }}
         fails_midway() {{ false; true; }}
         tier() {{ {steps}; }}
         check_step_names tier
@@ -25,7 +23,7 @@ def run(steps, tree=None, **variables):
     """
     with tempfile.TemporaryDirectory() as folder:
         return subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", script, folder], cwd=tree or folder, env=INHERITED | variables,
+            ["bash", "-euo", "pipefail", "-c", script, folder], cwd=folder, env=INHERITED | variables,
             capture_output=True, text=True, timeout=120, check=False, start_new_session=True,
             preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
         )
@@ -96,36 +94,6 @@ class Steps(unittest.TestCase):
         for line in ("\nwarning: suite did not run: no download", "\n::warning::suite did not run"):
             self.assertIn(line, result.stdout)
         self.assertNotIn("all passed", result.stdout)
-
-    def test_a_step_is_left_out_only_if_it_has_passed_with_the_same_inputs(self):
-        tree, cache = self.folder(), self.folder()
-        subprocess.run(["git", "init", "--quiet", tree], check=True, timeout=60)
-
-        def started(steps, **variables):
-            lines = run(steps, tree, XDG_CACHE_HOME=str(cache), **variables).stdout.splitlines()
-            return sorted(line[3:] for line in lines if line.startswith("== "))
-
-        incomplete = "always a 1 true; waiting b 1 false; waiting c 1 skip why; waiting d 1 unavailable why; waiting unknown 1 true"
-        for _ in range(2):
-            self.assertEqual(started(incomplete), ["a", "b", "c", "d", "unknown"])
-        steps = "waiting e 1 true; computing f 1 true"
-        self.assertEqual([started(steps), started(steps)], [["e", "f"], []])
-        self.assertEqual(started(steps, STEPS="e"), ["e"])
-        self.assertEqual(started(steps, CI="true"), ["e", "f"])
-        for change in (lambda file: file.write_text("changed"), lambda file: file.chmod(0o700)):
-            change(tree / "f")
-            self.assertEqual(started(steps), ["f"])
-        self.assertEqual(started(steps, RUSTFLAGS="-g"), ["e", "f"])
-
-        # A later failure counts, even with other inputs.
-        started(steps)
-        started("waiting e 1 false", CI="true", RUSTFLAGS="-g")
-        self.assertEqual(started(steps), ["e"])
-
-        # The first of these steps takes an edit back, and the second changes an input outside of the tree.
-        for command in ("touch f", f"sh -c 'echo new >>{cache}/binary'"):
-            self.assertEqual(started(f"waiting g 1 {command}", BINARY=f"{cache}/binary"), ["g"])
-            self.assertEqual(list(cache.rglob("passed-g@*")), [])
 
     def test_a_step_that_leaves_no_result_fails_the_run(self):
         result = run("chrt() { false; }; computing a 1 true; waiting b 1 true")

@@ -8,7 +8,6 @@ import damage
 import limits.scenario
 import memory.scenario
 import mixed.scenario
-import rough_clients.scenario
 import runbooks
 from supervisor import Supervisor
 
@@ -49,9 +48,5 @@ SCENARIOS = {
     "memory": Scenario(
         memory.scenario.run, modes=("native",), add_options=memory.scenario.add_options, cells=memory.scenario.cells,
         case_seconds_max=memory.scenario.CASE_SECONDS_MAX, measures=True, uses_docker=True,
-    ),
-    "rough-clients": Scenario(
-        rough_clients.scenario.run, modes=("native",), add_options=rough_clients.scenario.add_options, cells=lambda _: ["one-node"],
-        case_seconds_max=rough_clients.scenario.CASE_SECONDS_MAX, measures=True,
     ),
 }

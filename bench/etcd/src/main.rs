@@ -5,7 +5,6 @@ mod connection;
 mod crowd;
 mod fill;
 mod grpc;
-mod list;
 mod objects;
 mod quiet;
 mod ranges;
@@ -96,10 +95,7 @@ struct Args {
     /// Write every key first
     #[arg(long)]
     prefill: bool,
-    /// Instead of a load, list the keys with this prefix once and print their number
-    #[arg(long, value_name = "PREFIX")]
-    list: Option<String>,
-    /// Keys in each answer of a list or page; 0 is all
+    /// Keys in each answer of page; 0 is all
     #[arg(long, value_name = "N", default_value_t = 0)]
     page: i64,
     /// put, batch, get: also report the requests to this endpoint as "leader", and the others as "followers"
@@ -155,11 +151,6 @@ fn main() -> ExitCode {
 fn run(args: &Args) -> Result<bool, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("runtime: {error}"))?;
-    if let Some(prefix) = &args.list {
-        let count = runtime.block_on(list::list(&args.endpoint[0], prefix, args.page));
-        println!("{}", count.map_err(|error| error.to_string())?);
-        return Ok(true);
-    }
     let plan = Plan {
         operation: match args.operation {
             OperationName::Batch => Operation::Batch { pairs: args.pairs },

@@ -45,6 +45,7 @@ class Size:
     flood_calls: int
     stalled_mib: int
     ttl_writes: int
+    probe_seconds_max: int
 
 
 def in_parallel(threads: int, work: Callable[[int], Result], numbers: Iterable[int] | None = None) -> list[Result]:

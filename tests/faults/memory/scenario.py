@@ -13,20 +13,21 @@ from skips import report_skip
 from memory.floods import FLOODS
 from memory.loads import LOADS, Size
 from memory.node import WAIT_SECONDS_MAX, LimitedNode
+from memory.rough_clients import rough_clients
 from memory.sessions import SESSIONS
 from memory.stalls import STALLS, can_stop_threads
 from supervisor import Supervisor
 
-ALL_LOADS = {load.__name__: load for load in LOADS + SESSIONS + FLOODS + STALLS}
+ALL_LOADS = {load.__name__: load for load in (*LOADS, *SESSIONS, *FLOODS, rough_clients, *STALLS)}
 CASE_SECONDS_MAX = 90 * 60
 LIMIT_MIB_MIN = 256
 # In this case, the node has too little memory and must refuse to start.
 BELOW_MINIMUM = "below-minimum"
 FULL = Size(uploads_per_client=10, range_mib=500, deleted_keys=2_000_000, deleted_value_bytes=250, watchers=10_000, watched_mib=200,
-            flood_calls=4_000, stalled_mib=600, ttl_writes=1_000_000)
+            flood_calls=4_000, stalled_mib=600, ttl_writes=1_000_000, probe_seconds_max=1)
 # This size suits a debug build on two processors.
 SMALL = Size(uploads_per_client=1, range_mib=32, deleted_keys=50_000, deleted_value_bytes=2_000, watchers=2_000, watched_mib=8,
-             flood_calls=2_000, stalled_mib=300, ttl_writes=20_000)
+             flood_calls=2_000, stalled_mib=300, ttl_writes=20_000, probe_seconds_max=10)
 
 
 def parse_load(name: str) -> str:
