@@ -43,7 +43,7 @@ async fn update_flags(state: &NodeState, deadline: Instant) -> Option<()> {
 fn needed_change(state: &NodeState, replica: &dyn Replica) -> Option<SettingsChange> {
     let (status, node, settings) = (replica.status(), state.info.name.clone(), replica.store().settings());
     let members: Vec<String> = status.members.into_iter().map(|status| status.member.name).collect();
-    if status.version < version::SETTINGS || !members.contains(&node) {
+    if !members.contains(&node) {
         return None;
     }
     let change = SettingsChange::Announce { node, flags: state.options.settings.flags.clone(), members };
@@ -76,7 +76,7 @@ pub(crate) async fn announce_address(state: &NodeState, address: &str) {
     let name = &state.info.name;
     let command = Command::SetEtcdAddress { name: name.clone(), address: address.to_owned() };
     let is_known = |store: &StateMachine| store.etcd_address(name).unwrap_or_default() == address;
-    insist(state, command, version::UNSET, is_known).await;
+    insist(state, command, is_known).await;
 }
 
 /// For a node in etcd mode.
@@ -89,20 +89,16 @@ pub(crate) async fn announce_member(state: &NodeState, member: EtcdMember) {
             .etcd_member(node)
             .is_some_and(|known| *known == event.apply(known.clone(), member.clone()))
     };
-    insist(state, Command::ChangeSettings(change.into()), version::ETCD_MODE, is_known).await;
+    insist(state, Command::ChangeSettings(change.into()), is_known).await;
 }
 
-/// Tries for as long as the node runs: after an upgrade, the cluster may lack the version that the command needs.
-async fn insist(state: &NodeState, command: Command, version: u32, is_known: impl Fn(&StateMachine) -> bool) {
+/// Tries for as long as the node runs.
+async fn insist(state: &NodeState, command: Command, is_known: impl Fn(&StateMachine) -> bool) {
     let attempt = async |deadline| {
         let replica = state.replica()?;
         replica.read_barrier(Consistency::Linearizable.into(), deadline).await.ok()?;
         if is_known(replica.store()) {
             return Some(());
-        }
-        state.replica_with_history(deadline).await.ok()?;
-        if replica.status().version < version {
-            return None;
         }
         replicate(&**replica, command.clone(), deadline).await
     };

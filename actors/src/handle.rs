@@ -73,8 +73,7 @@ impl WorkerHandle {
 
     /// Returns a handle whose writes take effect only if this client has the right to them when they are applied.
     pub fn acting_for(&self, principal: &Principal, certificate: impl FnOnce() -> Option<Arc<str>>) -> Self {
-        let author = || Author::of(principal, certificate, self.mode());
-        Self { author: (self.cluster_version() >= version::AUTHORS).then(author), ..self.clone() }
+        Self { author: Some(Author::of(principal, certificate, self.mode())), ..self.clone() }
     }
 
     /// Returns a handle for cleaning up after a client. Its writes also succeed if the client has lost its rights.
@@ -322,15 +321,14 @@ impl WorkerHandle {
 
     /// Returns the tokens, users and roles of the local store for a backup, and the cluster secret. In etcd mode there is no secret.
     ///
-    /// Returns `None` in a cluster without security, and until all members can read backups with credentials.
+    /// Returns `None` in a cluster without security.
     pub fn saved_credentials(&self) -> Option<(RecentCredentials, Option<ClusterSecret>)> {
-        let (secret, needed) = match &self.state.options.cluster_secrets {
-            Some(secrets) => (Some(secrets.current().clone()), version::SAVED_CREDENTIALS),
-            None if self.state.options.mode.is_etcd() => (None, version::SAVED_ETCD_USERS),
+        let secret = match &self.state.options.cluster_secrets {
+            Some(secrets) => Some(secrets.current().clone()),
+            None if self.state.options.mode.is_etcd() => None,
             None => return None,
         };
-        let recent = self.state.store()?.history_without_waiting().ok()?.credentials();
-        (self.cluster_version() >= needed).then_some((recent, secret))
+        Some((self.state.store()?.history_without_waiting().ok()?.credentials(), secret))
     }
 
     /// Like [`WorkerHandle::read_barrier`], but never asks the source of a standby. Tokens, members, probes and backups use it, because

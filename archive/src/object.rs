@@ -5,7 +5,7 @@
 use std::fmt;
 
 use vaultdb_kv::backup::BackupHeader;
-use vaultdb_kv::{version, Revision};
+use vaultdb_kv::Revision;
 
 const ENCRYPTED: &str = ".age";
 
@@ -24,7 +24,7 @@ pub struct Object {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// `mark`: see [`BackupHeader::mark`]. Release 0.4.0 ignores names that have it.
+    /// `mark`: see [`BackupHeader::mark`].
     Full { mark: Option<u64> },
     /// Has all changes after the revision `after`. Their times begin at `first_ms` and never fall.
     Segment { after: Revision, first_ms: u64 },
@@ -56,8 +56,7 @@ impl Folder {
 
 impl Object {
     pub(crate) fn of_backup(header: &BackupHeader) -> Self {
-        let kind =
-            Kind::Full { mark: header.mark.filter(|_| header.cluster_version >= version::ARCHIVE_MARKS) };
+        let kind = Kind::Full { mark: header.mark };
         Self { revision: header.revision, time_ms: header.created_ms, kind, is_encrypted: false, bytes: 0 }
     }
 

@@ -252,7 +252,7 @@ pub struct MemberStatus {
     pub stays_learner: bool,
     /// `None` for this node, and before the first connection.
     pub traffic: Option<PeerTotals>,
-    /// As it last told, even if it is down now. `None` if it never did, like a node of a release before 0.4.0.
+    /// As it last told, even if it is down now. `None` if it never did.
     pub site: Option<Site>,
 }
 

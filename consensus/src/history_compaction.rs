@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use vaultdb_kv::disk::SHARE_BYTES_MIN;
 use vaultdb_kv::follow::Phase;
-use vaultdb_kv::{unix_ms, version, Command, HistorySpan, Revision};
+use vaultdb_kv::{unix_ms, Command, HistorySpan, Revision};
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
 use crate::context::Context;
@@ -67,21 +67,19 @@ pub async fn compact_history(
         if by_space > by_settings {
             context.disk_budget.note_discarded_history(revision);
         }
-        let command = compaction(revision, span, context.store.applied().version);
+        let command = compaction(revision, span);
         // After a failure, the next check comes to the same conclusion.
         let commands = std::iter::once(SharedCommand::new(Arc::new(command)));
         proposer.propose(commands, Instant::now() + PROPOSE_TIMEOUT).await;
     }
 }
 
-fn compaction(revision: Revision, span: HistorySpan, cluster_version: u32) -> Command {
+fn compaction(revision: Revision, span: HistorySpan) -> Command {
     if revision > span.current {
         // The events of the current revision cannot be compacted, so a revision without events follows it.
         Command::AdvanceRevision { by: 1 }
-    } else if cluster_version >= version::HISTORY_EXPIRY {
-        Command::ExpireHistory { revision }
     } else {
-        Command::Compact { revision }
+        Command::ExpireHistory { revision }
     }
 }
 
@@ -215,7 +213,8 @@ mod tests {
     /// With the revisions 2 to 101, each with an event of 100,000 bytes.
     fn store() -> StateMachine {
         let set = Command::Set { pairs: vec![(Key::new("k").expect("short"), vec![0; 99_959].into())] };
-        let commands = [Command::RaiseVersion { to: version::HISTORY }].into_iter().chain(vec![set; 100]);
+        let commands =
+            [Command::RaiseVersion { to: vaultdb_kv::version::PEER_MIN }].into_iter().chain(vec![set; 100]);
         let entries =
             commands.zip(1..).map(|(command, index)| (LogId { term: 1, index }, Op::Command(command.into())));
         let store = StateMachine::in_memory(StoreOptions::default());

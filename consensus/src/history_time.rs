@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use vaultdb_kv::{unix_ms, version, Command, CLOCK_SKEW_MS_MAX};
+use vaultdb_kv::{unix_ms, Command, CLOCK_SKEW_MS_MAX};
 
 use crate::context::Context;
 use crate::log_entry::SharedCommand;
@@ -18,7 +18,6 @@ pub async fn note_time(context: Arc<Context>, proposer: Arc<Proposer>) {
     loop {
         context.tick(CHECK_INTERVAL).await;
         if context.is_leader()
-            && context.store.applied().version >= version::CLOCK_JUMPS
             && context.store.history_without_waiting().is_ok_and(|history| history.needs_reading(unix_ms()))
         {
             let command = SharedCommand::new(Arc::new(Command::NoteTime { unix_ms: unix_ms() }));

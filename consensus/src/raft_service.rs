@@ -37,7 +37,6 @@ use crate::membership::join::join;
 use crate::membership::newcomers;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
-use crate::membership::version_rise::check_certificates;
 use crate::paused_members;
 use crate::peer_status::exchange;
 use crate::raft::state_machine::raft_snapshot;
@@ -331,9 +330,9 @@ impl Running {
             | Request::ExchangeSites(_)
             | Request::GetAbility
             | Request::GetAlarms
+            | Request::CheckCertificates
             | Request::GetIp(_) => Response::Refused("this request is obsolete".into()),
             Request::GetReport(query) => self.report_requests.answer(query).await,
-            Request::CheckCertificates => check_certificates(&self.context).await,
             Request::Ping | Request::Probe(_) => Response::Done,
             Request::Append(_)
             | Request::SnapshotChunk(_)

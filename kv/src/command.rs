@@ -52,7 +52,7 @@ pub enum Command {
     },
     /// Raises the cluster version: see [`version`](crate::version). Only the leader proposes it.
     RaiseVersion { to: u32 },
-    /// Creates a token. This and `RevokeToken` need the cluster version [`ACCESS_TOKENS`](crate::version::ACCESS_TOKENS).
+    /// Creates a token.
     CreateToken {
         token: Box<Token>,
         /// The Unix time by the clock of the node that proposes the command. It decides which other tokens have expired.
@@ -62,8 +62,7 @@ pub enum Command {
         #[serde(deserialize_with = "decode_node_name")]
         name: String,
     },
-    /// The leader wraps the first command of each batch in this, so that every revision has a time. This and the next four commands need
-    /// the cluster version [`HISTORY`](crate::version::HISTORY).
+    /// The leader wraps the first command of each batch in this, so that every revision has a time.
     Timed {
         unix_ms: u64,
         #[serde(deserialize_with = "decode::nested")]
@@ -87,17 +86,17 @@ pub enum Command {
         #[serde(deserialize_with = "decode::list::<LEASE_UPDATES_MAX, _, _>")]
         updates: Vec<(LeaseStamp, LeaseUpdate)>,
     },
-    /// Records the leader's clock without a write. It needs the cluster version [`CLOCK_JUMPS`](crate::version::CLOCK_JUMPS).
+    /// Records the leader's clock without a write.
     NoteTime { unix_ms: u64 },
-    /// Changes the users or roles. It needs the cluster version [`USERS`](crate::version::USERS).
+    /// Changes the users or roles.
     ChangeUsers(Box<UserChange>),
-    /// Like `Compact`, but decided by the leader. It needs the cluster version [`HISTORY_EXPIRY`](crate::version::HISTORY_EXPIRY).
+    /// Like `Compact`, but decided by the leader.
     ExpireHistory { revision: Revision },
-    /// Runs a step of a standby. It needs the cluster version [`FOLLOWING`](crate::version::FOLLOWING).
+    /// Runs a step of a standby.
     Follow(Box<FollowCommand>),
-    /// Changes the cluster's settings. It needs the cluster version [`SETTINGS`](crate::version::SETTINGS).
+    /// Changes the cluster's settings.
     ChangeSettings(Box<SettingsChange>),
-    /// Adds the author to the command of a client. It needs the cluster version [`AUTHORS`](crate::version::AUTHORS).
+    /// Adds the author to the command of a client.
     Authored {
         author: Author,
         #[serde(deserialize_with = "decode::nested")]

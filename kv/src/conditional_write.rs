@@ -31,7 +31,7 @@ pub enum Write {
     },
     /// Deletes a key, like [`Command::Delete`](crate::Command::Delete).
     Delete { key: Key },
-    /// Runs a transaction, which has comparisons instead of conditions. It needs the cluster version [`HISTORY`](crate::version::HISTORY).
+    /// Runs a transaction, which has comparisons instead of conditions.
     Txn(#[serde(deserialize_with = "decode_txn")] Arc<Txn>),
     /// Grants a lease. This and `SetLeased` need the same cluster version as `Txn`.
     GrantLease(LeaseTerms),
@@ -42,8 +42,7 @@ pub enum Write {
         pairs: Vec<(Key, Value)>,
         lease: LeaseChoice,
     },
-    /// Grants an implicit lease for a key that a transaction will create. It needs the cluster version
-    /// [`IMPLICIT_LEASES`](crate::version::IMPLICIT_LEASES).
+    /// Grants an implicit lease for a key that a transaction will create.
     GrantImplicitLease(LeaseTerms),
 }
 

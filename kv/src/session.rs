@@ -38,13 +38,6 @@ impl Session {
         ClusterSecrets::parse(&format!("{} in {cluster_id}", BASE64_URL_SAFE_NO_PAD.encode(key.0))).ok()
     }
 
-    /// Takes the place of the key before the cluster version [`SESSION_KEYS`](crate::version::SESSION_KEYS). The words before the
-    /// hash keep the secret apart from the stamp, which every session shows.
-    pub fn secret_of(user: &User) -> Option<ClusterSecrets> {
-        let hash = BASE64_URL_SAFE_NO_PAD.encode(&user.password.as_ref()?.0);
-        ClusterSecrets::parse(&format!("sessions for the password with the hash {hash}")).ok()
-    }
-
     /// What the text claims to be.
     pub fn unverified(text: &str) -> Option<Self> {
         let (user, rest) = text.strip_prefix(SESSION_PREFIX)?.split_once('.')?;

@@ -161,7 +161,7 @@ pub enum SettingsChange {
         event: MemberEvent,
         member: EtcdMember,
     },
-    /// `None` removes the quota. From the cluster version [`QUOTAS`](crate::version::QUOTAS) on.
+    /// `None` removes the quota.
     SetQuota { prefix: String, quota: Option<Quota>, now_ms: u64 },
     /// By the leader: it has seen a full backup of the cluster here. From the cluster version [`version::ARCHIVE_STATE`] on.
     NoteArchive {

@@ -16,11 +16,10 @@ use crate::failpoint;
 /// the next version.
 const OLDEST: u32 = 1;
 const NEWEST: u32 = 8;
-/// Every peer must support this version. So its messages may be sent at any cluster version, even to nodes with older data.
-pub const PEER_MIN: u32 = 6;
+/// Every peer must support this version. So a leader raises an older cluster to it without asking, and writes wait for that. Only storage
+/// and the readers of files know the versions before it.
+pub const PEER_MIN: u32 = 7;
 
-/// The first version with access tokens.
-pub const ACCESS_TOKENS: u32 = 2;
 /// The first version with a history of the keys, transactions and leases.
 pub const HISTORY: u32 = 2;
 /// The first version in which the time of revisions follows a clock that was set back.
@@ -40,37 +39,15 @@ pub const HISTORY_EXPIRY: u32 = 3;
 pub const FOLLOWING: u32 = 3;
 /// The first version in which the settings of backups and of the history are replicated.
 pub const SETTINGS: u32 = 4;
-/// The first version in which the objects of an archive carry marks, which tell two histories of one cluster apart.
-pub const ARCHIVE_MARKS: u32 = 4;
-/// The first version in which the events of a source amend a copy of its keys.
-pub const AMENDED_COPIES: u32 = 4;
 /// The first version in which backups and archives have the tokens, users and roles.
 pub const SAVED_CREDENTIALS: u32 = 4;
-/// The first version in which a following cluster can take the credentials of its source.
-pub const TAKEN_CREDENTIALS: u32 = 4;
-/// The first version whose nodes can run in etcd's place.
-pub const ETCD_MODE: u32 = 4;
 /// The first version in which writes name their author, whose rights are decided when they are applied.
 pub const AUTHORS: u32 = 5;
-/// The first version in which nodes in etcd's place sign sessions with a random key.
-pub const SESSION_KEYS: u32 = 5;
-/// The first version in which the backups of a cluster in etcd's place have its users.
-pub const SAVED_ETCD_USERS: u32 = 5;
-/// The first version in which nodes in etcd's place check the certificates of their peers as etcd does.
-pub const STRICT_PEERS: u32 = 5;
-/// The first version in which the lists of a transaction may be longer than by default.
-pub const LONG_TXNS: u32 = 5;
 
 /// The first version with quotas.
 pub const QUOTAS: u32 = 5;
-/// The first version in which a transaction can increment a key.
-pub const COUNTERS: u32 = 5;
-/// The first version in which the objects of an archive are compressed.
-pub const COMPRESSED_ARCHIVE: u32 = 6;
 /// The first version in which the lease that a write creates ends with its keys.
 pub const IMPLICIT_LEASES: u32 = 7;
-/// The first version in which the voters tell the leader how much disk space they have.
-pub const SPACE_REPORTS: u32 = 7;
 /// The first version in which an idempotency key is remembered after its response has been discarded.
 pub const DISCARDED_KEYS: u32 = 8;
 /// The first version in which a cluster records whether it has begun its archive.
@@ -109,7 +86,7 @@ impl Versions {
         if self.newest >= PEER_MIN {
             return Ok(());
         }
-        Err("releases before 0.7.0 cannot share a cluster with releases after it: upgrade all nodes to 0.7.0 first, \
+        Err("releases before 0.9.0 cannot share a cluster with releases after it: upgrade all nodes to 0.9.0 first, \
              or stop all nodes and upgrade them together".into())
     }
 
@@ -138,9 +115,9 @@ mod tests {
     fn adjacent_releases_have_a_common_version() {
         let release = |oldest| Versions { oldest, newest: oldest + 1 };
         let common = |releases: &[u32]| Versions::common(releases.iter().map(|oldest| release(*oldest)));
-        assert_eq!((common(&[5]), common(&[5, 6]), common(&[6, 5, 6])), (Some(6), Some(6), Some(6)));
-        assert_eq!((common(&[5, 7]), common(&[5, 6, 7]), common(&[])), (None, None, None));
-        assert_eq!((common(&[4, 5]), common(&[5, 6])), (None, Some(PEER_MIN)));
+        assert_eq!((common(&[6]), common(&[6, 7]), common(&[7, 6, 7])), (Some(7), Some(7), Some(7)));
+        assert_eq!((common(&[6, 8]), common(&[6, 7, 8]), common(&[])), (None, None, None));
+        assert_eq!((common(&[5, 6]), common(&[6, 7])), (None, Some(PEER_MIN)));
         let supported: Vec<u32> = (0..5).filter(|version| release(2).support(*version)).collect();
         assert_eq!(supported, [UNSET, 2, 3]);
     }

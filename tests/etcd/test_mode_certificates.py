@@ -131,27 +131,15 @@ def test_a_peer_needs_a_certificate_that_fits_it(site, extensions, flag, refusal
         assert site.ctl(1, "get a") == "a\n1\n"
 
 
-def test_a_full_stop_upgrade_keeps_its_quorum_and_ends_once_the_certificates_fit(site):
+def test_an_upgraded_member_says_which_certificate_to_replace(site):
     site.unpack("0.5.0/etcd-unfit-peer")
     issue(site, "worker", f"subjectAltName=IP:{site.host(1)}", "extendedKeyUsage=serverAuth")
-    flags = [(site.cluster(0, 1),), (site.cluster(0, 1), *as_peer("worker"))]
-    for number in (0, 1):
-        site.start(number, *flags[number])
-    site.wait_ready(0, 1)
-    site.insist(1, "--user ada:horse put app/a 1")
-    site.wait_until("the leader names the flaw", lambda: "is not for clients" in leader_lines(site, "cannot raise the cluster version"))
+    site.start(0, site.cluster(0, 1))
+    site.start(1, site.cluster(0, 1), *as_peer("worker"))
+    site.wait_for_line(1, "worker.pem: other nodes will refuse this certificate: it is not for clients")
     site.stop(1)
     site.start_all([1])
-    site.wait_until("the version rises", lambda: bool(leader_lines(site, "cluster version raised to 5")))
-    site.insist(0, "--user ada:horse put app/a 2")
-    site.stop(1)
-    shutil.rmtree(site.home / "m1")
-    site.start(1, *flags[1])
-    site.wait_for_probe(1, "is not for clients")
-
-
-def leader_lines(site, text):
-    return "".join(line for number in (0, 1) for line in site.log(number).splitlines() if text in line)
+    site.insist(1, "--user ada:horse put app/a 1")
 
 
 def test_a_new_authority_for_peers_counts_without_a_restart(site):

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, Resumption};
+use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
@@ -50,8 +49,6 @@ pub struct PeerRules {
     pub restrictions: Restrictions,
     /// Whether a caller needs a certificate for its own address.
     pub checks_address: bool,
-    /// Whether the cluster comes from release 0.5.0, which checked only the signatures, dates and purposes below the authority.
-    pub is_upgraded: bool,
 }
 
 /// The other end of a connection.
@@ -60,14 +57,6 @@ pub enum Side {
     Calling(IpAddr),
     /// With the host that this node has dialled.
     Called(String),
-}
-
-/// Why etcd would refuse a peer.
-#[derive(Debug)]
-pub struct Flaw {
-    pub reason: String,
-    /// Whether the cluster may have run with this flaw before its upgrade.
-    pub was_accepted: bool,
 }
 
 /// What a node shows to its peers, and whom it takes for one.
@@ -125,18 +114,14 @@ impl PeerCertificate {
     }
 
     /// Judges the certificates that a peer has shown in a successful handshake. It may wait for a file or a name server.
-    pub async fn check(&self, chain: Vec<CertificateDer<'static>>, side: Side) -> Result<(), Flaw> {
+    pub async fn check(&self, chain: Vec<CertificateDer<'static>>, side: Side) -> Result<(), String> {
         let host = match &side {
             Side::Calling(ip) => ip.to_string(),
             Side::Called(host) => host.clone(),
         };
-        let flaw = |reason, was_accepted| Flaw {
-            reason: format!("the certificate of the peer at {host} {reason}"),
-            was_accepted,
-        };
-        let rules = &self.peers.rules;
-        rules.restrictions.check(&chain).await.map_err(|reason| flaw(reason, false))?;
-        self.peers.check_side(&chain, side).await.map_err(|reason| flaw(reason, rules.is_upgraded))
+        let flaw = |reason| format!("the certificate of the peer at {host} {reason}");
+        self.peers.rules.restrictions.check(&chain).await.map_err(flaw)?;
+        self.peers.check_side(&chain, side).await.map_err(flaw)
     }
 }
 
@@ -164,25 +149,9 @@ impl Peers {
     }
 
     /// This part belongs to the handshake.
-    fn verify(
-        &self,
-        own: &CertificateDer<'_>,
-        issuers: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), Error> {
+    fn verify(&self, own: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error> {
         match self.verify_for(&[Purpose::Server], own, issuers) {
             Ok(()) => Ok(()),
-            Err(Unusable::Issuer(_)) if self.rules.is_upgraded => {
-                let own = ParsedCertificate::try_from(own)?;
-                let algorithms = provider().signature_verification_algorithms.all;
-                verify_server_cert_signed_by_trust_anchor(
-                    &own,
-                    &self.authorities.read().store,
-                    issuers,
-                    now,
-                    algorithms,
-                )
-            }
             Err(Unusable::OtherAuthority | Unusable::OfAuthority) => {
                 Err(CertificateError::UnknownIssuer.into())
             }
@@ -251,9 +220,9 @@ impl ServerCertVerifier for Peers {
         issuers: &[CertificateDer<'_>],
         _name: &ServerName<'_>,
         _ocsp_response: &[u8],
-        now: UnixTime,
+        _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(own, issuers, now).map(|()| ServerCertVerified::assertion())
+        self.verify(own, issuers).map(|()| ServerCertVerified::assertion())
     }
 
     verify_signatures!();
@@ -268,9 +237,9 @@ impl ClientCertVerifier for Peers {
         &self,
         own: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
-        now: UnixTime,
+        _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(own, issuers, now).map(|()| ClientCertVerified::assertion())
+        self.verify(own, issuers).map(|()| ClientCertVerified::assertion())
     }
 
     verify_signatures!();

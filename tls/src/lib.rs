@@ -31,7 +31,7 @@ pub use client_authorities::Holder;
 pub use client_certificate::ClientCertificate;
 pub use client_trust::{ClientTrust, IssuedCertificate};
 pub use error::TlsError;
-pub use etcd_certificates::{server_from_files, Flaw, PeerCertificate, PeerRules, Side};
+pub use etcd_certificates::{server_from_files, PeerCertificate, PeerRules, Side};
 pub use expiry::Expiry;
 pub use own_key::OwnCertificate;
 pub use renewed_identity::with_renewed_identity;

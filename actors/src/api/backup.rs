@@ -16,8 +16,8 @@ use vaultdb_kv::backup::{
     credential_frames, encode_record, BackupEncoder, BackupFormat, BackupHeader, CredentialFrame, Protection,
 };
 use vaultdb_kv::{
-    unix_ms, version, BlobId, ClusterSecret, Consistency, Freshness, Lease, LeaseId, ListQuery, Overload,
-    Page, ReadError, Tokens, Value,
+    unix_ms, BlobId, ClusterSecret, Consistency, Freshness, Lease, LeaseId, ListQuery, Overload, Page,
+    ReadError, Tokens, Value,
 };
 use vaultdb_storage::LogId;
 
@@ -86,7 +86,7 @@ impl Backup {
         let mark =
             read_history(worker, Consistency::Stale.into(), deadline, move |history| history.mark(revision));
         // A backup without a mark is better than none.
-        let mark = if cluster.version >= version::HISTORY { mark.await.ok().flatten() } else { None };
+        let mark = mark.await.ok().flatten();
         let header = BackupHeader {
             cluster_id: cluster.cluster_id,
             node: status.node.name,
@@ -100,8 +100,7 @@ impl Backup {
             omitted: None,
             quotas: quotas::known(worker).by_prefix,
         };
-        let credentials =
-            worker.saved_credentials().filter(|_| header.cluster_version >= version::SAVED_CREDENTIALS);
+        let credentials = worker.saved_credentials();
         let credentials = credentials.map(|(recent, secret)| (recent.current().tokens.clone(), secret));
         Ok(Self { header, credentials, protection: Protection::Sealed, keys, listing, first })
     }

@@ -8,9 +8,8 @@ use vaultdb_consensus::api::Alarms;
 use vaultdb_consensus::ReportRequest;
 use vaultdb_kv::etcd_member::{EtcdMember, MemberEvent};
 use vaultdb_kv::settings::SettingsChange;
-use vaultdb_kv::{version, Command, NodeId, WriteError};
+use vaultdb_kv::{Command, NodeId, WriteError};
 
-use super::tokens;
 use crate::handle::WorkerHandle;
 
 const START_POLL: Duration = Duration::from_millis(100);
@@ -26,7 +25,6 @@ pub async fn describe(
     (event, member): (MemberEvent, EtcdMember),
     deadline: Instant,
 ) -> Result<(), WriteError> {
-    tokens::require_version(worker.state(), ("members of etcd", version::ETCD_MODE), deadline).await?;
     let change = SettingsChange::DescribeMember { node, event, member };
     worker.submit(Command::ChangeSettings(change.into()), deadline).await.map(drop)
 }

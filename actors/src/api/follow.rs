@@ -10,8 +10,7 @@ use tokio::time::timeout_at;
 use vaultdb_kv::follow::{Credentials, FollowOutcome, FollowState, FollowStep, Following, Phase, Source};
 use vaultdb_kv::limits::BUMP_REVISION_MAX;
 use vaultdb_kv::{
-    revision_clock, unix_ms, version, ApplyResult, Command, Consistency, ReadError, Revision, Tokens,
-    WriteError,
+    revision_clock, unix_ms, ApplyResult, Command, Consistency, ReadError, Revision, Tokens, WriteError,
 };
 
 use super::tokens;
@@ -57,15 +56,8 @@ pub async fn start(
     let source = Source { urls, credentials, ..Source::default() };
     check_source(&source)?;
     let (replica, state) = current(worker, deadline).await?;
-    let (version, needed) = (replica.status().version, version::FOLLOWING);
-    if version < needed {
-        return Err(conflict(format!(
-            "following needs cluster version {needed}, this cluster has version {version}: upgrade all members"
-        )));
-    }
     if with_credentials {
-        let needed = ("tokens and users of a source", version::TAKEN_CREDENTIALS);
-        tokens::wait_for_version(worker.state(), needed, deadline).await?;
+        tokens::require_security(worker.state(), "tokens and users of a source")?;
     }
     check_taking(&state, &replica.tokens(), with_credentials)?;
     let late = FollowError::SourceUnavailable { reason: format!("{source}: no response in time") };

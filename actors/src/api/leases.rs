@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use vaultdb_kv::lease_access::{writes_all, LeaseRules};
 use vaultdb_kv::{
-    version, Applied, ApplyResult, Command, ConditionalWrite, Consistency, IdempotencyKey, Key, Lease,
-    LeaseId, LeaseTerms, LeaseTime, Principal, ReadError, Refusal, Revision, TxnError, Write, WriteError,
+    Applied, ApplyResult, Command, ConditionalWrite, Consistency, IdempotencyKey, Key, Lease, LeaseId,
+    LeaseTerms, LeaseTime, Principal, ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
 use vaultdb_storage::History;
 
@@ -35,11 +35,7 @@ pub async fn grant_implicit(
     idempotency_key: Option<IdempotencyKey>,
     deadline: Instant,
 ) -> Result<(LeaseId, Revision), TxnError> {
-    let write = match worker.cluster_version() >= version::IMPLICIT_LEASES {
-        true => Write::GrantImplicitLease(terms),
-        false => Write::GrantLease(terms),
-    };
-    replicate_grant(worker, write, idempotency_key, deadline).await
+    replicate_grant(worker, Write::GrantImplicitLease(terms), idempotency_key, deadline).await
 }
 
 async fn replicate_grant(

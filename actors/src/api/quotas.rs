@@ -4,11 +4,8 @@ use std::time::Instant;
 
 use vaultdb_kv::quota::{Quota, Quotas};
 use vaultdb_kv::settings::SettingsChange;
-use vaultdb_kv::{
-    unix_ms, version, Command, Consistency, KeyBounds, ReadError, Revision, TxnError, WriteError,
-};
+use vaultdb_kv::{unix_ms, Command, Consistency, KeyBounds, ReadError, Revision, TxnError, WriteError};
 
-use super::tokens;
 use super::transactions::{read_history, replicate};
 use crate::handle::WorkerHandle;
 
@@ -52,7 +49,6 @@ pub async fn set(
     quota: Option<Quota>,
     deadline: Instant,
 ) -> Result<Revision, TxnError> {
-    tokens::require_version(worker.state(), ("quotas", version::QUOTAS), deadline).await?;
     let change = SettingsChange::SetQuota { prefix, quota, now_ms: unix_ms() };
     let applied = replicate(worker, Command::ChangeSettings(change.into()), deadline).await?;
     let known = worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await;

@@ -88,11 +88,9 @@ pub async fn change(
     values: BTreeMap<Setting, Option<SettingValue>>,
     deadline: Instant,
 ) -> Result<Revision, WriteError> {
-    let needed = match values.get(&Setting::BackupTo) {
-        Some(Some(SettingValue::Text(_))) => ("new archives", version::ARCHIVE_STATE),
-        _ => ("settings of the cluster", version::SETTINGS),
-    };
-    tokens::require_version(worker.state(), needed, deadline).await?;
+    if let Some(Some(SettingValue::Text(_))) = values.get(&Setting::BackupTo) {
+        tokens::require_version(worker.state(), ("new archives", version::ARCHIVE_STATE), deadline).await?;
+    }
     let committed =
         worker.submit(Command::ChangeSettings(SettingsChange::Set(values).into()), deadline).await?;
     let applied = worker.local_read_barrier(Consistency::Linearizable.into(), deadline).await;

@@ -11,7 +11,6 @@ use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::access::{token_hash, TokenHash};
 use vaultdb_kv::follow::{Following, TakenCredentials};
 use vaultdb_kv::member::check_node_name;
-use vaultdb_kv::users::User;
 use vaultdb_kv::{
     unix_ms, version, Applied, ApplyResult, BadInput, ClusterSecrets, Command, Consistency, Freshness,
     Principal, ReadError, Revision, Session, Token, TokenOutcome, Tokens, WriteError,
@@ -151,7 +150,7 @@ async fn renew_trust(state: &NodeState, check: TokenCheck, deadline: Instant) ->
 fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
     if let Some(claimed) = Session::unverified(bearer) {
         let account = state.replica()?.tokens().users().account(&claimed.user)?;
-        let session = Session::verify(bearer, &*session_secrets(state, &account.user)?)?;
+        let session = Session::verify(bearer, &*session_secrets(state)?)?;
         return session.fits(&account.user).then(|| Principal::User(account.into()));
     }
     let secrets = state.options.cluster_secrets.as_ref()?;
@@ -167,17 +166,13 @@ fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
     }
 }
 
-/// What the sessions of this user are signed with.
-pub(super) fn session_secrets(state: &NodeState, user: &User) -> Option<Arc<ClusterSecrets>> {
+/// Returns what sessions are signed with.
+pub(super) fn session_secrets(state: &NodeState) -> Option<Arc<ClusterSecrets>> {
     if !state.options.mode.is_etcd() {
         return state.options.cluster_secrets.clone();
     }
     let replica = state.replica()?;
-    let secrets = match replica.cluster_version() >= version::SESSION_KEYS {
-        true => Session::secret_in(&replica.standing().cluster_id, replica.tokens().users().session_key()?),
-        false => Session::secret_of(user),
-    };
-    secrets.map(Arc::new)
+    Session::secret_in(&replica.standing().cluster_id, replica.tokens().users().session_key()?).map(Arc::new)
 }
 
 /// Notes that a request begins with a valid token. Returns `false` if that is a session which has expired. As in etcd, a request that
@@ -214,14 +209,14 @@ pub fn secret_mark(worker: &WorkerHandle) -> Option<[u8; 8]> {
 /// Returns the outcome, and the revision of the state, which this does not change.
 ///
 /// # Errors
-/// [`WriteError::Refused`] in a cluster without security, or before all its members support tokens.
+/// [`WriteError::Refused`] in a cluster without security.
 pub async fn create(
     worker: &WorkerHandle,
     token: Token,
     deadline: Instant,
 ) -> Result<(TokenOutcome, Revision), WriteError> {
     if token.grants.monitor {
-        wait_for_version(worker.state(), ("tokens with the grant monitor", version::MONITORS), deadline)
+        require_version(worker.state(), ("tokens with the grant monitor", version::MONITORS), deadline)
             .await?;
     }
     let checked = token.check();
@@ -272,7 +267,7 @@ async fn change(
 ) -> Result<(TokenOutcome, Revision), WriteError> {
     // Other nodes could not decode it.
     checked.map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
-    wait_for_version(worker.state(), ("access tokens", version::ACCESS_TOKENS), deadline).await?;
+    require_security(worker.state(), "access tokens")?;
     let Applied { revision, result } = worker.submit(command, deadline).await?.applied;
     match result {
         ApplyResult::Token(outcome) => Ok((outcome, revision)),
@@ -280,12 +275,7 @@ async fn change(
     }
 }
 
-/// Like [`require_version`], for a feature that also needs security.
-pub(super) async fn wait_for_version(
-    state: &NodeState,
-    (feature, needed): (&str, u32),
-    deadline: Instant,
-) -> Result<(), WriteError> {
+pub(super) fn require_security(state: &NodeState, feature: &str) -> Result<(), WriteError> {
     if state.replica().is_some() && state.options.cluster_secrets.is_none() && !state.options.mode.is_etcd() {
         return Err(WriteError::Refused {
             reason: format!(
@@ -293,10 +283,10 @@ pub(super) async fn wait_for_version(
             ),
         });
     }
-    require_version(state, (feature, needed), deadline).await
+    Ok(())
 }
 
-/// Returns once the cluster has a version, if that is the one that the feature needs. The first leader of a new cluster sets it.
+/// Checks the cluster version for a feature above [`version::PEER_MIN`]. It waits until a leader has set at least that one.
 ///
 /// # Errors
 /// If the cluster has none by the deadline, or cannot have the feature.
@@ -307,7 +297,7 @@ pub(super) async fn require_version(
 ) -> Result<(), WriteError> {
     let refused = |reason: String| Err(WriteError::Refused { reason });
     let replica = state.replica().ok_or(WriteError::Unavailable)?;
-    while replica.status().version == version::UNSET {
+    while replica.status().version < version::PEER_MIN {
         if Instant::now() >= deadline {
             return Err(WriteError::NoLeader);
         }

@@ -7,15 +7,14 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
-use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_ANSWER_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_ANSWER_BYTES_MAX};
 use vaultdb_kv::transaction::{Found, Get, OpAnswer, Operation, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    version, Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, KeySet,
-    Limits, ReadError, Refusal, Revision, TxnError, Write, WriteError,
+    Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, KeySet, Limits,
+    ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
-use super::tokens;
 use crate::fairness::cost::KEY_COST;
 use crate::fairness::Flow;
 use crate::handle::WorkerHandle;
@@ -82,20 +81,11 @@ pub async fn transact(
     mut options: TxnOptions,
     deadline: impl Into<Deadline>,
 ) -> Result<Transacted, TxnError> {
-    // Long transactions are allowed only once all members support them.
-    if options.limits.txn_list_max > TXN_LIST_MAX && worker.cluster_version() < version::LONG_TXNS {
-        options.limits.txn_list_max = TXN_LIST_MAX;
-    }
     options.limits.check_txn(&txn)?;
     let txn = Arc::new(txn);
     let deadline = deadline.into();
     if txn.is_read_only() {
         return Ok(read_results(worker, txn, None, &options, deadline).await?);
-    }
-    let increments = || txn.operations().any(|operation| matches!(operation, Operation::Increment { .. }));
-    if increments() && worker.cluster_version() < version::COUNTERS {
-        Box::pin(tokens::require_version(worker.state(), ("counters", version::COUNTERS), deadline.at()))
-            .await?;
     }
     let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key.take());
     let Applied { revision, result } =
@@ -152,13 +142,12 @@ pub async fn read_history<T: Send + 'static>(
     blocking::read_history(replica, &state.history_reads, deadline, read).await
 }
 
-/// Replicates a command that older releases cannot decode. A refusal is an error.
+/// Replicates a command. A refusal is an error.
 pub async fn replicate(
     worker: &WorkerHandle,
     command: Command,
     deadline: Instant,
 ) -> Result<Applied, TxnError> {
-    worker.state().replica_with_history(deadline).await?;
     let applied = worker.submit(command, deadline).await?.applied;
     match applied.result {
         ApplyResult::Refused(refusal) => Err(ReadError::from(refusal).into()),

@@ -33,7 +33,7 @@ pub async fn read(worker: &WorkerHandle, deadline: Instant) -> Result<Arc<Users>
 /// Returns the outcome, and the revision of the keys, which this does not change.
 ///
 /// # Errors
-/// [`WriteError::Refused`] in a cluster without security, or before all its members support users.
+/// [`WriteError::Refused`] in a cluster without security.
 pub async fn change(
     worker: &WorkerHandle,
     change: UserChange,
@@ -42,8 +42,7 @@ pub async fn change(
     // Other nodes could not decode it.
     change.check().map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
     let state = worker.state();
-    let needed = if state.options.mode.is_etcd() { version::ETCD_MODE } else { version::USERS };
-    tokens::wait_for_version(state, ("users", needed), deadline).await?;
+    tokens::require_security(state, "users")?;
     if matches!(change, UserChange::SetMonitor { .. }) {
         tokens::require_version(state, ("roles with the grant monitor", version::MONITORS), deadline).await?;
     }
@@ -101,11 +100,11 @@ pub async fn sign_in(
     let is_right = state.passwords.verify((client, name), password, hash, deadline).await?;
     let Some(user) = user.filter(|_| is_right) else { return Ok(None) };
     let Some(mut session) = Session::of(&user) else { return Ok(None) };
-    if mode.is_etcd() && worker.cluster_version() >= version::SESSION_KEYS {
+    if mode.is_etcd() {
         create_session_key(worker, deadline).await?;
         session.issued_ms = Some(unix_ms());
     }
-    Ok(tokens::session_secrets(state, &user).map(|secrets| session.sign(secrets.current())))
+    Ok(tokens::session_secrets(state).map(|secrets| session.sign(secrets.current())))
 }
 
 /// Of several nodes that do this at once, the first one in the log wins.

@@ -7,12 +7,11 @@
 //! and any other key is the same at all revisions at which it may have been read.
 
 use std::convert::Infallible;
-use std::future::pending;
 
 use futures::future::join;
 use tokio::sync::{Mutex, MutexGuard};
 use vaultdb_kv::follow::{CopyProgress, FollowOutcome, FollowState, FollowStep, Staging, StagingKind};
-use vaultdb_kv::{version, ReadError, Revision};
+use vaultdb_kv::{ReadError, Revision};
 
 use super::backlog::Entry;
 use super::comparison::{Comparison, Revisions, Stretch};
@@ -38,8 +37,6 @@ struct Stager<'a> {
     position: Revision,
     /// Up to this revision the local keys are those of the source. `None` in the first copy.
     followed: Option<Revision>,
-    /// Not while nodes of release 0.4.0 may be members.
-    amends: bool,
 }
 
 impl<'a> Copy<'a> {
@@ -77,9 +74,7 @@ impl<'a> Copy<'a> {
             }
         }
         let followed = state.check_readable().is_ok().then_some(position);
-        let amends = session.standby.replica.status().version >= version::AMENDED_COPIES;
-        let stager =
-            Stager { session, connection, sequence: Mutex::new(sequence), position, followed, amends };
+        let stager = Stager { session, connection, sequence: Mutex::new(sequence), position, followed };
         Ok(Self { comparison, revision, stager })
     }
 
@@ -106,7 +101,7 @@ impl<'a> Stager<'a> {
     ) -> Result<(), Failure> {
         let mut staged = self.stage_stretches(&mut comparison).await;
         // Here a gap means that the source has compacted `revision`.
-        while self.amends && matches!(staged, Err(Failure::Gap(_))) {
+        while matches!(staged, Err(Failure::Gap(_))) {
             let staging = self.wait_for(|staging| staging.revision > revision).await?;
             revision = staging.revision;
             log::debug!("the source has compacted: the copy continues at revision {revision}");
@@ -148,9 +143,6 @@ impl<'a> Stager<'a> {
     }
 
     async fn amend(&self) -> Result<Infallible, Failure> {
-        if !self.amends {
-            return pending().await;
-        }
         let Staging { revision: mut until, kind, .. } = self.staging()?;
         // A VaultDB may lack the events of the revision, if it has taken a copy itself.
         let may_lack_events = self.connection.first_head.is_vaultdb && kind.last_event().is_none();
@@ -175,7 +167,7 @@ impl<'a> Stager<'a> {
 
     /// Waits until the amendments have caught up and end with a whole revision. No more are staged while the result is held.
     async fn wait_until_whole(&self) -> Result<MutexGuard<'_, u64>, Failure> {
-        let wanted = if self.amends { self.connection.first_head.revision } else { 0 };
+        let wanted = self.connection.first_head.revision;
         let is_whole = |staging: &Staging| staging.revision >= staging.needed_revision().max(wanted);
         loop {
             self.wait_for(is_whole).await?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use tokio::time::timeout;
 use vaultdb_kv::follow::{fingerprint, KeyChange};
-use vaultdb_kv::{version, Revision};
+use vaultdb_kv::Revision;
 
 use super::backlog::{Backlog, Entry};
 use super::connection::{Connection, BUSY_TIME_MAX};
@@ -182,8 +182,6 @@ impl<'a> Receiver<'a> {
     fn add_events(&mut self, events: Vec<SourceEvent>, is_fragment: bool) -> Result<(), Failure> {
         let url = &self.connection.url;
         let last = events.last().map(|event| event.revision);
-        let has_implicit_leases =
-            self.session.standby.replica.store().applied().version >= version::IMPLICIT_LEASES;
         for SourceEvent { key, revision, after, implicit_ttl } in events {
             let received = self.backlog.received();
             if revision < received || revision <= self.backlog.complete() {
@@ -197,7 +195,7 @@ impl<'a> Receiver<'a> {
                 (key, Some(record)) => KeyChange::put(key, record),
                 (key, None) => KeyChange::delete(key, revision),
             };
-            if let Some(ttl) = implicit_ttl.filter(|_| has_implicit_leases) {
+            if let Some(ttl) = implicit_ttl {
                 change.set_implicit_ttl(ttl);
             }
             self.backlog.push(change);

@@ -32,7 +32,7 @@ pub struct FollowStatus {
     pub copied_keys: Option<u64>,
     /// While copying.
     pub source_keys: Option<u64>,
-    /// Whether this node has compared all keys with the source, so that a promotion on it need not. Release 0.4.0 omits it.
+    /// Whether this node has compared all keys with the source, so that a promotion on it need not.
     pub compared: Option<bool>,
     /// What keeps this cluster from following. After a promotion: that the former source is still written to.
     pub problem: Option<String>,

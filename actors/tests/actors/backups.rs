@@ -6,9 +6,7 @@ use futures::TryStreamExt;
 use vaultdb_actors::leases::PAGE_ITEMS_MAX;
 use vaultdb_actors::{Backup, Padding};
 use vaultdb_kv::backup::Piece;
-use vaultdb_kv::{
-    version, BackupDecoder, Command, Consistency, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write,
-};
+use vaultdb_kv::{BackupDecoder, Command, Consistency, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write};
 
 use crate::common::{key, options, within, TestNode};
 
@@ -37,7 +35,6 @@ fn decode(mut backup: &[u8]) -> Vec<Piece> {
 #[actix::test]
 async fn a_backup_has_the_leases_that_later_writes_have_ended() {
     let node = TestNode::start(options()).await;
-    node.fake.commit(Command::RaiseVersion { to: version::IMPLICIT_LEASES });
     let expected = write_sessions(&node);
     let backup = Backup::begin(&node.worker, Consistency::Stale.into(), within(20_000)).await.unwrap();
     write_sessions(&node);

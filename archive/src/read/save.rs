@@ -85,8 +85,7 @@ impl Saving {
         }
         let folder = folder_for(&archive, &folders, &header).await?;
         let object = Object { bytes: self.expected_bytes, ..Object::of_backup(&header) };
-        let writer = ObjectWriter::begin(&archive, &folder, object, &self.recipients)
-            .for_cluster_version(header.cluster_version);
+        let writer = ObjectWriter::begin(&archive, &folder, object, &self.recipients);
         Ok(Upload { archive, folder, header, writer })
     }
 

@@ -14,7 +14,6 @@ use tokio::runtime::Handle;
 use tokio::sync::RwLock;
 use tokio::task::{spawn_blocking, JoinSet};
 use tokio::time::timeout;
-use vaultdb_kv::version;
 
 use super::archive::{path, Archive, STEP_TIMEOUT};
 use super::cause::cause;
@@ -39,7 +38,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 40;
 static DISCARDS: RwLock<()> = RwLock::const_new(());
 
 pub struct ObjectWriter {
-    compression: Option<Compression>,
+    compression: Compression,
     encryption: Encryption,
     upload: Upload,
 }
@@ -75,16 +74,7 @@ impl ObjectWriter {
                 Location::Directory(_) => PART_BYTES_MIN,
             },
         };
-        Self { compression: None, encryption: Encryption::begin(recipients), upload }
-    }
-
-    /// Compresses the object if all members of a cluster of this version can read that. Call it before the first write.
-    #[must_use]
-    pub fn for_cluster_version(self, cluster_version: u32) -> Self {
-        Self {
-            compression: (cluster_version >= version::COMPRESSED_ARCHIVE).then(Compression::default),
-            ..self
-        }
+        Self { compression: Compression::default(), encryption: Encryption::begin(recipients), upload }
     }
 
     /// Appends these pieces to the object.
@@ -93,11 +83,7 @@ impl ObjectWriter {
     /// Fails with [`ArchiveError::Store`]. The writer is unusable afterwards.
     pub async fn write(&mut self, pieces: impl IntoIterator<Item = Bytes>) -> Result<(), ArchiveError> {
         for piece in pieces {
-            let frames = match &mut self.compression {
-                Some(compression) => compression.push(piece).await,
-                None => vec![piece],
-            };
-            for frame in frames {
+            for frame in self.compression.push(piece).await {
                 self.upload.push(self.encryption.push(frame)).await?;
             }
         }
@@ -110,10 +96,8 @@ impl ObjectWriter {
     /// Fails with [`ArchiveError::Store`]. The object may exist all the same, but only whole.
     pub async fn finish(self) -> Result<Object, ArchiveError> {
         let Self { compression, mut encryption, mut upload } = self;
-        if let Some(compression) = compression {
-            for frame in compression.finish().await {
-                upload.push(encryption.push(frame)).await?;
-            }
+        for frame in compression.finish().await {
+            upload.push(encryption.push(frame)).await?;
         }
         upload.push(encryption.end()).await?;
         if upload.multipart.is_some() && upload.unsent_bytes > 0 {

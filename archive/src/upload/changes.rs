@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use vaultdb_actors::leases;
 use vaultdb_kv::{
-    unix_ms, version, Interest, KeyEvent, KeyEvents, Lease, LeaseId, LeaseState, LeaseTerms, ReadError,
-    Refusal, Revision,
+    unix_ms, Interest, KeyEvent, KeyEvents, Lease, LeaseId, LeaseState, LeaseTerms, ReadError, Refusal,
+    Revision,
 };
 
 use super::target::{Setback, Target};
@@ -151,9 +151,7 @@ struct Segment<'t> {
 
 impl<'t> Segment<'t> {
     async fn begin(target: &'t Target, after: Revision) -> Result<Self, ReadError> {
-        let cluster = target.worker.status().await.cluster.ok_or(ReadError::Unavailable)?;
         let mark = target.history(move |history| history.mark(after)).await?;
-        let mark = mark.filter(|_| cluster.version >= version::ARCHIVE_MARKS);
         let encoder = SegmentEncoder::begin(cluster_of(&target.cluster_id), after, mark);
         Ok(Self { target, encoder, known_leases: HashSet::new(), first_ms: None, last: None })
     }

@@ -89,6 +89,5 @@ impl Target {
 
     pub fn writer(&self, object: Object) -> ObjectWriter {
         ObjectWriter::begin(&self.archive, &self.cluster_id, object, &self.options.recipients)
-            .for_cluster_version(self.worker.cluster_version())
     }
 }

@@ -10,7 +10,7 @@ use vaultdb_kit::clusters::{deadline, eventually};
 use vaultdb_kv::follow::{FollowOutcome, FollowStep, KeyChange, Source, StagingKind};
 use vaultdb_kv::transaction::{Attach, Operation, Txn};
 use vaultdb_kv::{
-    unix_ms, version, ApplyResult, Command, KeyBounds, KeySet, Lease, LeaseChoice, LeaseId, LeaseTerms, Ttl,
+    unix_ms, ApplyResult, Command, KeyBounds, KeySet, Lease, LeaseChoice, LeaseId, LeaseTerms, Ttl,
     Versioned, Write,
 };
 
@@ -54,7 +54,6 @@ async fn an_encrypted_directory_has_every_revision_with_its_leases() {
 #[actix_rt::test]
 async fn a_key_keeps_its_ttl_although_the_next_write_has_ended_its_lease() {
     let (mut node, store) = (Node::start(), FaultyStore::default());
-    node.commit(Command::RaiseVersion { to: version::IMPLICIT_LEASES });
     node.write();
     let uploader = node.upload(store.archive(), options());
     uploader.wait_current().await;

@@ -6,28 +6,24 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use vaultdb_actors::replica::Replica;
-use vaultdb_actors::{ClusterStatus, Options};
+use vaultdb_actors::Options;
 use vaultdb_archive::read::{list_clusters, verify, Source, Target};
 use vaultdb_archive::{Identities, UploadOptions};
 use vaultdb_kit::clusters::eventually;
 use vaultdb_kit::http::access::CLUSTER_SECRET;
 use vaultdb_kv::access::token_hash;
-use vaultdb_kv::{unix_ms, version, ClusterSecrets, Command, Grants, Token};
+use vaultdb_kv::{unix_ms, ClusterSecrets, Command, Grants, Token};
 
 use crate::faulty_store::{Fault, FaultyStore, Request};
 use crate::node::{options, Node, Uploader, CLUSTER};
 
-fn secure_node(version: u32) -> Node {
+fn secure_node() -> Node {
     let cluster_secrets = Some(Arc::new(ClusterSecrets::parse(CLUSTER_SECRET).unwrap()));
-    let node = Node::start_as(CLUSTER, Options { cluster_secrets, ..Options::default() });
-    let status = ClusterStatus { version, ..node.fake.status() };
-    node.fake.set(|behavior| behavior.cluster = Some(status));
-    node
+    Node::start_as(CLUSTER, Options { cluster_secrets, ..Options::default() })
 }
 
 async fn archiving(store: &FaultyStore, options: UploadOptions) -> (Node, Uploader) {
-    let node = secure_node(version::SAVED_CREDENTIALS);
+    let node = secure_node();
     let uploader = node.upload(store.archive(), options);
     uploader.wait_current().await;
     (node, uploader)
@@ -173,18 +169,4 @@ async fn states_expire_and_even_the_current_one_is_replaced() {
     }
     drop(uploader);
     assert_eq!(restored(&store, Target::Newest, false).await.as_deref(), Ok("b"));
-}
-
-/// A leader of release 0.4.0 would not keep them up to date, and its commands read only format 2.
-#[actix_rt::test]
-async fn credentials_are_archived_only_after_the_upgrade() {
-    let (store, node) = (FaultyStore::default(), secure_node(version::SAVED_CREDENTIALS - 1));
-    change(&node, "+a");
-    let uploader = node.upload(store.archive(), options());
-    uploader.wait_current().await;
-    assert_eq!(restored(&store, Target::Newest, false).await, Err("none".into()));
-    let status = ClusterStatus { version: version::SAVED_CREDENTIALS, ..node.fake.status() };
-    node.fake.set(|behavior| behavior.cluster = Some(status));
-    uploader.wait_current().await;
-    assert_eq!(restored(&store, Target::Newest, false).await.as_deref(), Ok("a"));
 }

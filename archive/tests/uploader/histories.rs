@@ -114,8 +114,8 @@ impl Check<'_> {
     }
 }
 
-async fn live_and_restore(old_uploads: u8, steps: &[Step], spoiled: &[(u8, bool)]) {
-    let mut past = Past::begin(old_uploads).await;
+async fn live_and_restore(steps: &[Step], spoiled: &[(u8, bool)]) {
+    let mut past = Past::begin();
     for step in steps {
         past.take(*step).await;
     }
@@ -157,10 +157,9 @@ proptest! {
 
     #[test]
     fn each_restore_equals_the_model_or_is_refused_for_a_reason(
-        old_uploads in 0..3u8,
         steps in steps(),
         spoiled in vec(any::<(u8, bool)>(), 1..3),
     ) {
-        actix_rt::System::new().block_on(live_and_restore(old_uploads, &steps, &spoiled));
+        actix_rt::System::new().block_on(live_and_restore(&steps, &spoiled));
     }
 }

@@ -13,7 +13,7 @@ use vaultdb_archive::{upload, Archive, Catalog, Identities, Recipients, UploadOp
 use vaultdb_kit::clusters::eventually;
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::backup::{Piece, RestoreStep};
-use vaultdb_kv::{version, Command, Interest, Key, Lease, Revision, Versioned};
+use vaultdb_kv::{Command, Interest, Key, Lease, Revision, Versioned};
 
 pub const CLUSTER: &str = "11111111-1111-4111-8111-111111111111";
 
@@ -98,10 +98,8 @@ impl Node {
 
     pub fn start_as(cluster_id: &str, options: Options) -> Self {
         let (fake, system) = (FakeNode::leading(), start_system(options));
-        let status =
-            ClusterStatus { cluster_id: cluster_id.into(), version: version::ARCHIVE_MARKS, ..fake.status() };
+        let status = ClusterStatus { cluster_id: cluster_id.into(), ..fake.status() };
         fake.set(|behavior| behavior.cluster = Some(status));
-        fake.commit(Command::RaiseVersion { to: version::CLOCK_JUMPS });
         system.attach_replica(fake.clone());
         let (worker, states) = (system.handle().worker(), [(fake.store.revision(), Keys::new())].into());
         Self { fake, system, worker, states, identities: Identities::default() }

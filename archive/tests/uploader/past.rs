@@ -10,7 +10,7 @@ use vaultdb_archive::read::list_clusters;
 use vaultdb_archive::{Kind, Object, UploadOptions};
 use vaultdb_kit::clusters::eventually;
 use vaultdb_kv::backup::descendant_id;
-use vaultdb_kv::{unix_ms, version, Command, Revision};
+use vaultdb_kv::{unix_ms, Command, Revision};
 
 use crate::faulty_store::FaultyStore;
 use crate::node::{key, options, Keys, Node, Uploader, CLUSTER};
@@ -64,9 +64,8 @@ pub struct Past {
 }
 
 impl Past {
-    /// The first objects are those of a cluster that still has nodes of release 0.4.0.
-    pub async fn begin(old_uploads: u8) -> Self {
-        let mut past = Self {
+    pub fn begin() -> Self {
+        Self {
             store: FaultyStore::default(),
             histories: vec![History::default()],
             node: Node::start(),
@@ -77,15 +76,7 @@ impl Past {
             unarchived: BTreeMap::new(),
             is_continuous: false,
             writes: 0,
-        };
-        past.set_version(version::ARCHIVE_MARKS - 1);
-        for _ in 0..old_uploads {
-            past.write(0);
-            past.upload().await;
         }
-        past.set_version(version::ARCHIVE_MARKS);
-        past.fixed = past.log.len();
-        past
     }
 
     pub async fn take(&mut self, step: Step) {
@@ -134,10 +125,6 @@ impl Past {
     pub async fn end(&mut self) {
         self.upload().await;
         self.stop().await;
-    }
-
-    fn set_version(&self, version: u32) {
-        self.node.fake.set(|behavior| behavior.cluster.as_mut().unwrap().version = version);
     }
 
     fn commit(&mut self, command: Command, clock_ms: u64) -> Revision {

@@ -86,9 +86,7 @@ impl Discovery<'_> {
         }
         match answer {
             Ok(FormAnswer::Newcomer(node)) => Answer::Newcomer(node),
-            Ok(FormAnswer::Member { roster: None, .. }) => {
-                Answer::Silent("it runs a release before 0.7.0".into())
-            }
+            Ok(FormAnswer::Member { roster: None, .. }) => Answer::Silent("it lists no members".into()),
             Ok(FormAnswer::Member { cluster, has_leader, roster }) => {
                 Answer::Member(Cluster { plan: cluster, has_leader, roster })
             }

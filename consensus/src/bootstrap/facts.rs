@@ -114,12 +114,7 @@ impl Cluster {
     pub(super) fn lists_all(&self, nodes: &[Listed]) -> bool {
         let namesakes =
             |node: &Listed| self.members().filter(|member| member.name == node.name).collect::<Vec<_>>();
-        // Release 0.6.0 tells no addresses, but it has called the only node.
-        let is_in_place = |node: &Listed| {
-            namesakes(node)
-                .iter()
-                .any(|member| member.addr == node.addr || (member.addr.is_none() && nodes.len() == 1))
-        };
+        let is_in_place = |node: &Listed| namesakes(node).iter().any(|member| member.addr == node.addr);
         let is_missed = |node: &Listed| {
             self.lists_name(&node.name) && namesakes(node).iter().all(|member| member.is_silent)
         };

@@ -123,7 +123,7 @@ impl ClusterBootstrap {
 
     async fn serve_connection(self: Arc<Self>, place: Place, stream: Connection) -> io::Result<()> {
         let link = self.holder.upgrade().map_or_else(|| self.link.clone(), |holder| holder.link.clone());
-        let greeting = server::receive_greeting(&link, vaultdb_kv::version::STRICT_PEERS, place, stream);
+        let greeting = server::receive_greeting(&link, place, stream);
         let (greeting, reader, mut writer) = timeout(CALL_TIMEOUT, greeting).await??;
         let answer = match greeting {
             Greeting::Form(call) => HelloAnswer::Form(self.answer(call)),

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::io;
 
 use tokio::time::{sleep, timeout};
-use vaultdb_kv::version::STRICT_PEERS;
 
 use super::discovery::CALL_TIMEOUT;
 use super::error::BootError;
@@ -34,7 +33,7 @@ async fn serve(options: &BootOptions) -> Result<(), BootError> {
 }
 
 async fn refuse(link: Link, place: Place, stream: Connection) -> io::Result<()> {
-    let greeting = server::receive_greeting(&link, STRICT_PEERS, place, stream);
+    let greeting = server::receive_greeting(&link, place, stream);
     let (_, _reader, mut writer) = timeout(CALL_TIMEOUT, greeting).await??;
     timeout(CALL_TIMEOUT, hello::send(&mut writer, &HelloAnswer::Refused(Refusal::during_repair()))).await?
 }

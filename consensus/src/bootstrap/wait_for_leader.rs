@@ -25,10 +25,9 @@ pub async fn wait_for_leader(consensus: &Consensus) {
             Err(_) => log::info!("{}", notice(consensus)),
         }
     }
-    // A new cluster gets its version last, unless a founder is down. It serves requests without one. A node that has joined
-    // saves the members once the leader has sent them.
+    // A new cluster gets its version last. A node that has joined saves the members once the leader has sent them.
     let is_settled = async {
-        while consensus.status().version == version::UNSET || !consensus.has_saved_members() {
+        while consensus.status().version < version::PEER_MIN || !consensus.has_saved_members() {
             sleep(VERSION_POLL).await;
         }
     };

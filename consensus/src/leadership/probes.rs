@@ -184,7 +184,7 @@ async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl
     true
 }
 
-/// Returns whether a peer can call this node. A peer of release 0.7.0 tests only its leader, so it always passes.
+/// Returns whether a peer can call this node.
 async fn reaches_this_node(context: &Context, peer: NodeId) -> bool {
     context.call_peer(peer, Request::CallBack, context.timing.election_timeout_ms_max).await
         == Some(Response::Done)

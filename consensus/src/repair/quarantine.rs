@@ -55,7 +55,7 @@ pub enum Phase {
 
 /// Why data are quarantined, with a message for the operator.
 ///
-/// A reason is stored as one string. Release 0.6.0 refuses a further field, and a node must be able to go back to it.
+/// A reason is stored as one string. Release 0.9.0 refuses a further field, and a node must be able to go back to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(from = "String", into = "String")]
 pub enum Reason {

@@ -19,7 +19,6 @@ pub struct Callers {
 }
 
 impl Callers {
-    /// Releases before 0.6.0 do not tell their address.
     pub fn record(&self, raft_addr: Option<&str>) {
         let Some(address) = raft_addr.filter(|address| check_address(address).is_ok()) else { return };
         let mut calls = self.last_calls.lock();

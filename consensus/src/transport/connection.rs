@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout, Instant};
 use tokio_util::codec::FramedRead;
-use vaultdb_kv::{version, NodeId};
+use vaultdb_kv::NodeId;
 use vaultdb_storage::StateMachine;
 
 use super::faults::PeerFaults;
@@ -140,7 +140,7 @@ pub async fn greet(
         hello.ip = own_ip;
     }
     let (Connection { read, mut write, .. }, peer) = link.connect(connection, addr).await?;
-    peer.check_fit(greeting.cluster_version().unwrap_or(version::STRICT_PEERS))?;
+    peer.check_fit()?;
     let mut reader = FramedRead::new(read, FrameCodec::outgoing());
     hello::send(&mut write, &greeting).await?;
     let frame = reader.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;

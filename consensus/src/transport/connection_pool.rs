@@ -2,14 +2,13 @@
 //! votes and reads never wait behind data.
 
 use std::collections::HashMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
-use vaultdb_kv::{version, NodeId};
+use vaultdb_kv::NodeId;
 use vaultdb_storage::StateMachine;
 
 use super::connection::{greet, PeerConnection, Route, DIAL_MS_MAX};
@@ -108,16 +107,6 @@ impl ConnectionPool {
         match timeout(Duration::from_millis(DIAL_MS_MAX), greeted).await.ok()?.ok()?.0 {
             HelloAnswer::Refused(refusal) => refusal.cluster_id,
             HelloAnswer::Welcome { .. } | HelloAnswer::Form(_) => None,
-        }
-    }
-
-    /// Tests whether the two nodes accept each other's certificates by the rules of [`version::STRICT_PEERS`].
-    pub async fn greet_strictly(&self, to: NodeId, addr: &str) -> io::Result<()> {
-        let hello = Greeting::Hello(Hello { cluster_version: version::STRICT_PEERS, ..self.hello(to) });
-        let greeted = greet(&*self.dialler, &self.link, addr, hello);
-        match timeout(Duration::from_millis(DIAL_MS_MAX), greeted).await??.0 {
-            HelloAnswer::Refused(refusal) => Err(io::Error::other(refusal.reason)),
-            HelloAnswer::Welcome { .. } | HelloAnswer::Form(_) => Ok(()),
         }
     }
 

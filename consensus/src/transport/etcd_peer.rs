@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use vaultdb_kv::version;
 use vaultdb_tls::{PeerCertificate, Side};
 
 use super::link::Link;
@@ -42,7 +41,7 @@ pub async fn rehearse_call(certificate: Option<&PeerCertificate>, raft_addr: &st
     }
     let link = certificate.cloned().map_or(Link::Plain, Link::OfOperator);
     let (connection, peer) = link.connect(connection, raft_addr).await?;
-    peer.check_fit(version::STRICT_PEERS)?;
+    peer.check_fit()?;
     ask_version(connection).await
 }
 

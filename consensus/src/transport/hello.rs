@@ -24,13 +24,6 @@ pub enum Greeting {
     Form(FormCall),
 }
 
-impl Greeting {
-    pub fn cluster_version(&self) -> Option<u32> {
-        let Self::Hello(hello) = self else { return None };
-        Some(hello.cluster_version)
-    }
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HelloAnswer {
@@ -59,7 +52,7 @@ pub struct Hello {
     /// Where the caller listens, whatever the name server says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip: Option<IpAddr>,
-    /// The Raft address that the node advertises. Releases before 0.6.0 do not tell.
+    /// The Raft address that the node advertises.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addr: Option<String>,
 }
@@ -109,7 +102,7 @@ pub struct PeerJoin {
     pub request: JoinRequest,
     /// The only cluster to join; `None` for any.
     pub cluster_id: Option<String>,
-    /// Has no effect, and is sent as `false`. Release 0.7.0 needs the field.
+    /// Has no effect, and is sent as `false`. Release 0.9.0 needs the field.
     pub is_founder: bool,
 }
 
@@ -146,10 +139,10 @@ pub struct Listed {
     /// `None` if its node has never started, or was replaced.
     pub instance: Option<String>,
     pub is_voter: bool,
-    /// The member that answers has no contact with it. Releases before 0.7.0 do not tell.
+    /// The member that answers has no contact with it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_silent: bool,
-    /// Of its Raft port. Releases before 0.7.0 do not tell.
+    /// Of its Raft port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addr: Option<String>,
 }
@@ -316,26 +309,26 @@ mod tests {
 
     #[test]
     fn adjacent_releases_agree_until_the_cluster_version_excludes_one() {
-        for (old, new) in [(5, 6), (6, 5)] {
-            assert_eq!(agree((release(old), 6), (release(new), 6)), Ok(6));
-            assert_eq!(agree((release(old), 0), (release(new), 0)), Ok(6), "a new cluster");
+        for (old, new) in [(6, 7), (7, 6)] {
+            assert_eq!(agree((release(old), 7), (release(new), 7)), Ok(7));
+            assert_eq!(agree((release(old), 0), (release(new), 0)), Ok(7), "a new cluster");
         }
-        assert_eq!(agree((release(6), 6), (release(6), 7)), Ok(7), "one is behind");
-        for (caller, answering) in [((release(5), 6), (release(6), 7)), ((release(6), 7), (release(5), 6))] {
+        assert_eq!(agree((release(7), 7), (release(7), 8)), Ok(8), "one is behind");
+        for (caller, answering) in [((release(6), 7), (release(7), 8)), ((release(7), 8), (release(6), 7))] {
             let refused = agree(caller, answering).unwrap_err();
-            for part in ["5 to 6", "6 to 7", "version 7"] {
+            for part in ["6 to 7", "7 to 8", "version 8"] {
                 assert!(refused.contains(part), "{part} is not in: {refused}");
             }
         }
-        assert!(agree((release(5), 0), (release(7), 0)).is_err(), "nothing in common");
-        assert!(agree((release(4), 5), (release(5), 5)).unwrap_err().contains("to 0.7.0 first"));
+        assert!(agree((release(6), 0), (release(8), 0)).is_err(), "nothing in common");
+        assert!(agree((release(5), 6), (release(6), 6)).unwrap_err().contains("to 0.9.0 first"));
     }
 
     #[test]
     fn other_nodes_are_refused() {
-        let hello = Hello::new(&member(1), 2, release(5), 5);
+        let hello = Hello::new(&member(1), 2, release(6), 6);
         let refused =
-            |hello: &Hello| matches!(hello.answer(&member(2), release(5), 5), HelloAnswer::Refused(_));
+            |hello: &Hello| matches!(hello.answer(&member(2), release(6), 6), HelloAnswer::Refused(_));
         assert!(!refused(&hello));
         assert!(refused(&Hello { to: 3, ..hello.clone() }));
         assert!(refused(&Hello { cluster_id: "d".into(), ..hello }));

@@ -10,8 +10,8 @@ use rustls::server::ParsedCertificate;
 use rustls::{AlertDescription, CertificateError};
 use tokio::io::{join, split, AsyncRead, AsyncWrite, BufReader, Join};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-use vaultdb_kv::{version, NodeId};
-use vaultdb_tls::{Certificates, Flaw, PeerCertificate, Side, TlsError};
+use vaultdb_kv::NodeId;
+use vaultdb_tls::{Certificates, PeerCertificate, Side, TlsError};
 
 use super::tcp::{split_address, Connection};
 
@@ -43,7 +43,7 @@ pub enum Peer {
     Unproven,
     Certified(CertificateDer<'static>),
     /// Its certificate is from the operator's authority, but etcd would refuse it.
-    Unfit(Flaw),
+    Unfit(String),
 }
 
 impl Link {
@@ -128,12 +128,10 @@ async fn judged(
 
 impl Peer {
     /// # Errors
-    /// If a cluster of this version must refuse it.
-    pub fn check_fit(&self, cluster_version: u32) -> io::Result<()> {
+    /// If etcd would refuse its certificate.
+    pub fn check_fit(&self) -> io::Result<()> {
         match self {
-            Peer::Unfit(flaw) if !flaw.was_accepted || cluster_version >= version::STRICT_PEERS => {
-                Err(io::Error::other(flaw.reason.clone()))
-            }
+            Peer::Unfit(flaw) => Err(io::Error::other(flaw.clone())),
             _ => Ok(()),
         }
     }

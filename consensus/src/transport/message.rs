@@ -166,7 +166,7 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// This is the lowest rank, so that voters of release 0.7.0 accept such an offer, too.
+    /// This is the lowest rank.
     pub const ANY_RANK: Rank = Rank::Tiebreaker;
 }
 
@@ -252,10 +252,9 @@ pub enum Request {
     CanReplace,
     GetAlarms,
     GetReport(String),
-    /// The response is `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
     CheckCertificates,
-    /// This call replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those are refused, and stay only because the
-    /// position of a variant is its code.
+    /// This call replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those and `CheckCertificates` are
+    /// refused, and stay only because the position of a variant is its code.
     ExchangeStatus(Box<PeerStatus>),
     /// Asks a voter for its disk space. With an index, it first applies the log up to there, and measures its disk anew.
     GetSpace {
@@ -342,7 +341,7 @@ pub enum Response {
 }
 
 impl Response {
-    /// The receiver could not ping the caller. This is no variant of its own, because release 0.7.0 must decode it.
+    /// The receiver could not ping the caller. This is no variant of its own, because release 0.9.0 must decode it.
     pub const CALLER_UNREACHABLE: Self = Self::Ip(None);
 }
 

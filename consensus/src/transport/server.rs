@@ -127,7 +127,6 @@ pub async fn accept<F: Future<Output = io::Result<()>> + Send + 'static>(
 /// Waits for the first message. With certificates, it comes from the node that it names.
 pub async fn receive_greeting(
     link: &Link,
-    cluster_version: u32,
     place: Place,
     stream: Connection,
 ) -> io::Result<(Greeting, Reader, Writer)> {
@@ -136,7 +135,7 @@ pub async fn receive_greeting(
     let mut reader = FramedRead::new(read, codec);
     let frame = reader.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
     let greeting: Greeting = hello::parse(&frame)?;
-    if let Err(flaw) = peer.check_fit(cluster_version.max(greeting.cluster_version().unwrap_or_default())) {
+    if let Err(flaw) = peer.check_fit() {
         log::warn!("refused a peer: {flaw}");
         let refusal = Refusal { reason: flaw.to_string(), ..Refusal::default() };
         return hello::send(&mut write, &HelloAnswer::Refused(refusal)).await.and(Err(flaw));
@@ -155,7 +154,7 @@ async fn serve_connection<S: PeerService>(
     stream: Connection,
 ) -> io::Result<()> {
     let number = place.number;
-    let greeting = receive_greeting(&connections.link, connections.store.cluster_version(), place, stream);
+    let greeting = receive_greeting(&connections.link, place, stream);
     let greeted = timeout(Duration::from_millis(HELLO_MS_MAX), greeting).await?;
     if greeted.as_ref().is_err_and(is_other_secret) {
         service.called_by_other(None);

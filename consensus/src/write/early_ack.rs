@@ -76,7 +76,9 @@ impl EarlyAck {
         if let Err(full) = self.proposer.backlog.wait_for_room(&batch, deadline).await {
             return vec![Err(full); count];
         }
-        self.time.stamp(&mut batch, deadline).await;
+        if let Err(error) = self.time.stamp(&mut batch, deadline).await {
+            return vec![Err(error); count];
+        }
         let Some(last) = batch.pop() else { return Vec::new() };
         let (hook, durable) = DurableHook::new();
         batch.push(last.with_durable_hook(hook));

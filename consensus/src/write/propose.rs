@@ -69,7 +69,9 @@ impl Proposer {
             return vec![Err(full); count];
         }
         let start = self.pending_starts.note(&commands);
-        self.time.stamp(&mut commands, deadline).await;
+        if let Err(error) = self.time.stamp(&mut commands, deadline).await {
+            return vec![Err(error); count];
+        }
         failpoint::reach("write-handed");
         // An error means that openraft never received the batch.
         let Ok(answers) = self.raft.client_write_many(commands, WriteOption::default()).await else {

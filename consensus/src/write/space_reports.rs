@@ -9,14 +9,12 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use futures::FutureExt;
 use tokio::time::{sleep, timeout};
-use vaultdb_kv::disk::majority::SpaceReport;
-use vaultdb_kv::{version, NodeId};
+use vaultdb_kv::NodeId;
 use vaultdb_storage::log::LogStore;
 
 use super::space_ledger::SpaceLedger;
 use crate::context::Context;
 use crate::log_entry::LogPayload;
-use crate::peer_status::exchange::exchange;
 use crate::transport::message::{Request, Response, SpaceStatus};
 
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -97,19 +95,10 @@ async fn ask(context: &Context, log: &dyn LogStore<LogPayload>, ledger: &SpaceLe
 async fn ask_peer(context: &Context, voter: NodeId, measure_after: Option<u64>) -> Option<SpaceStatus> {
     let limit = MEASURE_MAX + context.timing.election_timeout_max() * RESPONSE_TIMEOUTS_MAX;
     let limit_ms = limit.as_millis() as u64;
-    if context.store.cluster_version() >= version::SPACE_REPORTS {
-        return match context.call_peer(voter, Request::GetSpace { measure_after }, limit_ms).await? {
-            Response::Space(status) => Some(*status),
-            _ => None,
-        };
+    match context.call_peer(voter, Request::GetSpace { measure_after }, limit_ms).await? {
+        Response::Space(status) => Some(*status),
+        _ => None,
     }
-    // An earlier release only says whether it takes values. Otherwise its disk is assumed to be like the leader's.
-    let health = exchange(context, voter, None, limit_ms).await?;
-    let mut report = SpaceReport::from(context.disk_budget.plan());
-    if health.alarms.is_full {
-        report = SpaceReport { free_bytes: 0, open_at_bytes: 0, value_bytes: 0, ..report };
-    }
-    Some(SpaceStatus { health, report, has_measured: true })
 }
 
 /// Responds to [`Request::GetSpace`].

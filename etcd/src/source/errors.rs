@@ -79,9 +79,7 @@ pub(super) fn for_import(error: SourceError) -> String {
 /// Reading credentials needs more than reading keys.
 pub(super) fn for_credentials(error: SourceError) -> SourceError {
     let reason = match error {
-        SourceError::NotEtcd(_) => {
-            "the source does not export credentials: a VaultDB needs release 0.5.0 or later".into()
-        }
+        SourceError::NotEtcd(_) => "the source does not export credentials".into(),
         SourceError::PermissionDenied(reason) => {
             format!("{reason}. To take credentials, sign in with the role `root` or an admin token")
         }

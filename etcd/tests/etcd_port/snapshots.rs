@@ -4,13 +4,10 @@ use std::fs;
 
 use tempfile::NamedTempFile;
 use tonic::{Code, Status};
-use vaultdb_actors::replica::Replica;
-use vaultdb_actors::ClusterStatus;
 use vaultdb_etcd::proto::etcdserverpb::SnapshotResponse;
 use vaultdb_etcd_data::Database;
 use vaultdb_kv::backup::Piece;
 use vaultdb_kv::users::{UserChange, ROOT};
-use vaultdb_kv::{version, Command};
 use vaultdb_storage::BackupFile;
 
 use crate::access::grants;
@@ -50,9 +47,6 @@ fn a_snapshot_has_the_credentials_which_are_sealed_for_an_operator() {
     run(
         |plan| plan.secure = true,
         async |server| {
-            server.fake.commit(Command::RaiseVersion { to: version::SAVED_CREDENTIALS });
-            let status = ClusterStatus { version: version::SAVED_CREDENTIALS, ..server.fake.status() };
-            server.fake.set(|behavior| behavior.cluster = Some(status));
             let operator =
                 Client::connect(server).await.with("token", &server.token("job", grants("operator")));
             for (client, expected) in [(admin(server).await, " users, "), (operator, "sealed")] {

@@ -75,15 +75,14 @@ pub enum FollowStep {
         reason: String,
     },
     /// Adds the next events of the source to a staged copy, which then has all of them up to `until`. Later ones are the first part of
-    /// a revision. From the cluster version [`AMENDED_COPIES`](crate::version::AMENDED_COPIES) on.
+    /// a revision.
     Amend {
         sequence: u64,
         until: Revision,
         #[serde(deserialize_with = "decode_changes")]
         changes: Vec<KeyChange>,
     },
-    /// Like `Start`. The cluster also takes the credentials of the source, until it is promoted. From the cluster version
-    /// [`TAKEN_CREDENTIALS`](crate::version::TAKEN_CREDENTIALS) on, like the next one.
+    /// Like `Start`. The cluster also takes the credentials of the source, until it is promoted.
     StartWithCredentials {
         #[serde(deserialize_with = "decode_source")]
         source: Source,

@@ -54,7 +54,7 @@ impl KeyChange {
         Self { key, revision, put: Some(Put { value, created, version, lease }) }
     }
 
-    /// Marks the key's lease as implicit. This needs the cluster version [`IMPLICIT_LEASES`](crate::version::IMPLICIT_LEASES).
+    /// Marks the key's lease as implicit.
     pub fn set_implicit_ttl(&mut self, ttl: Ttl) {
         if let (Some(id), Some(put)) = (self.lease(), &mut self.put) {
             put.lease = PutLease::Implicit(id, ttl);

@@ -107,8 +107,7 @@ pub enum Operation {
     },
     Get(Get),
     Txn(#[serde(deserialize_with = "decode::nested")] Txn),
-    /// Adds to a decimal integer, and keeps its lease. A missing key counts as 0. From the cluster version
-    /// [`COUNTERS`](crate::version::COUNTERS) on.
+    /// Adds to a decimal integer, and keeps its lease. A missing key counts as 0.
     Increment {
         key: Key,
         by: i64,

@@ -51,12 +51,10 @@ pub enum UserChange {
         key: Vec<u8>,
         end: Vec<u8>,
     },
-    /// From the cluster version [`ETCD_MODE`](crate::version::ETCD_MODE) on.
     SwitchAuth {
         is_enabled: bool,
     },
-    /// Has no effect if there is a key, or if authentication is disabled. From the cluster version
-    /// [`SESSION_KEYS`](crate::version::SESSION_KEYS) on.
+    /// Has no effect if there is a key, or if authentication is disabled.
     OfferSessionKey(SessionKey),
     /// Gives the grant `monitor` to a role, or takes it. This needs the cluster version [`MONITORS`](crate::version::MONITORS).
     SetMonitor {

@@ -66,12 +66,7 @@ pub fn idle_flags(flags: &Flags) -> Vec<Failure> {
     idle.collect()
 }
 
-/// See [`PeerRules::is_upgraded`].
-pub fn peer_certificate(
-    flags: &Flags,
-    suites: &CipherSuites,
-    is_upgraded: bool,
-) -> Result<PeerCertificate, Failure> {
+pub fn peer_certificate(flags: &Flags, suites: &CipherSuites) -> Result<PeerCertificate, Failure> {
     let file = |name| needed_file(flags, name, "a peer URL with https");
     let rules = PeerRules {
         authority: file("peer-trusted-ca-file")?,
@@ -81,7 +76,6 @@ pub fn peer_certificate(
             revocation_list: flags.get("peer-crl-file").map(PathBuf::from),
         },
         checks_address: !flags.has("peer-skip-client-san-verification"),
-        is_upgraded,
     };
     let opened = PeerCertificate::open(file("peer-cert-file")?, file("peer-key-file")?, suites, rules);
     opened.map_err(Failure::usage)

@@ -52,9 +52,7 @@ pub fn etcd_setup(
     Ok(EtcdSetup {
         member,
         peer_addresses,
-        peer_certificate: has_tls
-            .then(|| peer_certificate(flags, &suites, layout.is_beside_member))
-            .transpose()?,
+        peer_certificate: has_tls.then(|| peer_certificate(flags, &suites)).transpose()?,
         ports,
         http_port,
         client_certificates,

@@ -239,13 +239,36 @@ fn cluster_of_each_release_opens_with_a_killed_node() {
         let frozen = Frozen::of(release, "cluster");
         let mut cluster = frozen.prepare();
         frozen.unpack(&cluster.dir());
-        // A majority serves before the cluster version can rise.
         start(&mut cluster, &[2, 0]);
         check_keys(&cluster, 2, &frozen);
         start(&mut cluster, &[1]);
         wait_upgraded(&mut cluster);
         check_everything(&cluster, &frozen);
         check_writes_and_restart(&mut cluster, &frozen);
+    }
+}
+
+/// The leader raises the version without node2, which later replays its old entries and then the rise.
+#[test]
+fn cluster_of_each_release_serves_every_feature_while_a_member_stays_down() {
+    for release in releases() {
+        let frozen = Frozen::of(release, "cluster");
+        let mut cluster = frozen.prepare();
+        frozen.unpack(&cluster.dir());
+        start(&mut cluster, &[0, 1]);
+        check_everything(&cluster, &frozen);
+        for node in 0..2 {
+            assert_eq!(cluster.ask(node, &Request::post("/v1/incr/~counter", "")).ok()["value"], node + 1);
+            assert_eq!(cluster.put(node, "~expiring", "v", "ttl=1h").status, 200);
+            assert_eq!(
+                cluster.status(0).number("/cluster/version"),
+                u64::from(vaultdb_kv::version::PEER_MIN)
+            );
+        }
+        start(&mut cluster, &[2]);
+        wait_upgraded(&mut cluster);
+        check_replicas(&cluster, &frozen, "~later");
+        assert_eq!(cluster.must_get(2, "~counter").as_deref(), Some("2"));
     }
 }
 

@@ -6,11 +6,6 @@ use crate::leases::grant;
 use crate::server::TestServer;
 
 #[test]
-fn counters_wait_for_their_cluster_version() {
-    assert_eq!(TestServer::start().post("/v1/incr/n", "").problem(409, "conflict")["applied"], "no");
-}
-
-#[test]
 fn an_increment_is_one_write_that_keeps_the_lease() {
     let server = TestServer::start().upgraded();
     assert_eq!(server.post("/v1/incr/n", "").ok(), json!({"value": 1, "revision": 2}));

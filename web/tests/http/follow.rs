@@ -23,7 +23,6 @@ fn standby(change: impl FnOnce(&mut ServerOptions)) -> (TestServer, Arc<FakeSour
         node.source_connector = Some(source.clone());
         change(port);
     });
-    server.fake.enable_following();
     (server, source)
 }
 

@@ -107,11 +107,11 @@ fn a_time_means_the_last_revision_up_to_it() {
 }
 
 /// One write for each reading of the leader's clock, from revision 2 on. Readings are in minutes from now.
-fn with_readings(cluster_version: u32, readings: &[i64]) -> (TestServer, impl Fn(i64) -> u64) {
+fn with_readings(readings: &[i64]) -> (TestServer, impl Fn(i64) -> u64) {
     let (server, now_ms) = (TestServer::start(), unix_ms());
     let time_ms = move |minutes: i64| now_ms.saturating_add_signed(minutes * 60_000);
     server.fake.set(|behavior| behavior.clock_ms = Some(time_ms(readings[0])));
-    server.fake.commit(Command::RaiseVersion { to: cluster_version });
+    server.fake.commit(Command::RaiseVersion { to: version::PEER_MIN });
     for reading in readings {
         server.fake.set(|behavior| behavior.clock_ms = Some(time_ms(*reading)));
         server.put("/v1/kv/a", reading.to_string()).ok();
@@ -122,7 +122,7 @@ fn with_readings(cluster_version: u32, readings: &[i64]) -> (TestServer, impl Fn
 #[test]
 fn a_wrong_clock_reading_spoils_no_later_time_and_earlier_ones_are_refused() {
     for wrong in [600, -600] {
-        let (server, time_ms) = with_readings(version::CLOCK_JUMPS, &[-50, wrong, -40, -30, -20]);
+        let (server, time_ms) = with_readings(&[-50, wrong, -40, -30, -20]);
         let time = |minutes| Moment::from_unix_ms(time_ms(minutes));
         for (minutes, revision) in [(-40, 4), (-35, 4), (-25, 5), (-1, 6)] {
             let page = server.get(&format!("/v1/diff?from={}", time(minutes))).ok();
@@ -141,13 +141,8 @@ fn a_wrong_clock_reading_spoils_no_later_time_and_earlier_ones_are_refused() {
 
 #[test]
 fn times_are_refused_while_the_clocks_disagree() {
-    for (cluster_version, readings) in [
-        (version::CLOCK_JUMPS, &[-50, 600][..]),
-        (version::CLOCK_JUMPS, &[-50, -600]),
-        // Like release 0.3.0, this version keeps the highest reading.
-        (version::HISTORY, &[-50, 600, -40]),
-    ] {
-        let (server, _) = with_readings(cluster_version, readings);
+    for readings in [[-50, 600], [-50, -600]] {
+        let (server, _) = with_readings(&readings);
         let problem = server.post("/v1/undo?prefix=a&to=1m", "").problem(400, "invalid_parameter");
         assert!(problem["detail"].as_str().unwrap().contains("correct the clocks"), "{problem}");
         assert_eq!(server.post("/v1/undo?prefix=a&to=2", "").ok()["complete"], true);
@@ -156,7 +151,7 @@ fn times_are_refused_while_the_clocks_disagree() {
 
 #[test]
 fn an_undo_to_the_year_26_is_refused() {
-    let (server, _) = with_readings(version::CLOCK_JUMPS, &[-1]);
+    let (server, _) = with_readings(&[-1]);
     server.post("/v1/undo?prefix=a&to=0026-12-25T21:51:07Z", "").problem(400, "invalid_parameter");
     assert_eq!(server.get("/v1/kv/a").text(), "-1");
 }

@@ -7,11 +7,6 @@ use crate::access::grants;
 use crate::server::TestServer;
 
 #[test]
-fn quotas_wait_for_their_cluster_version() {
-    TestServer::start().put("/v1/quotas?prefix=a", r#"{"keys_max":1}"#).problem(409, "conflict");
-}
-
-#[test]
 fn every_way_to_grow_is_refused_and_nothing_else() {
     let server = TestServer::start().upgraded();
     server.post("/key", r#"{"app/a":"12345","app/b":"1"}"#).ok();

@@ -104,7 +104,7 @@ fn times_are_local_to_the_given_zone() {
         let problem = diff(query).problem(400, "invalid_parameter");
         assert!(problem["detail"].as_str().unwrap().contains(reason), "{query}: {problem}");
     }
-    // As in release 0.3.0.
+    // Without a zone, a time in the future means the current state.
     assert_eq!(diff("from=2&to=9999-01-01T00:00Z").ok()["to"], 3);
     server.post("/v1/undo?prefix=a&to=yesterday+14:05&tz=UTC", "").ok();
     assert_eq!(server.get("/v1/kv/a").text(), "1");

@@ -8,14 +8,13 @@ use std::time::Instant;
 use vaultdb_kv::bulk::STEPS_MAX;
 use vaultdb_kv::transaction::{Operation, Txn};
 use vaultdb_kv::{
-    version, ApplyResult, Consistency, IdempotencyKey, Key, KeySet, Limits, Overload, ReadError, Refusal,
-    Revision, TxnError, WriteError,
+    ApplyResult, Consistency, IdempotencyKey, Key, KeySet, Limits, Overload, ReadError, Refusal, Revision,
+    TxnError, WriteError,
 };
 use vaultdb_storage::History;
 
 use super::plan::{plan_part, CopiedPart, CopyObstacle, CopyOrder};
 use super::recall::recall_part;
-use crate::api::tokens;
 use crate::api::transactions::{read_history, transact, TxnOptions};
 use crate::handle::WorkerHandle;
 
@@ -30,9 +29,6 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
     mut reserve: impl FnMut(usize) -> Result<(), Overload>,
     deadline: Instant,
 ) -> Result<Result<CopiedPart, CopyObstacle>, E> {
-    let required =
-        tokens::require_version(worker.state(), ("copies and moves", version::LONG_TXNS), deadline);
-    required.await.map_err(TxnError::from)?;
     // A move compares and writes two keys for each one.
     let limits = Limits { txn_list_max: 2 * STEPS_MAX, ..limits };
     let request = order.idempotency_key();

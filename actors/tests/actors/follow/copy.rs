@@ -6,15 +6,14 @@ use vaultdb_actors::{watch, ActorFault, EventKind, Options, WatchRequest};
 use vaultdb_kit::disks::{set_free, RESERVE_BYTES};
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{version, Command, DiskBudget, Health, KeyBounds, KeySet, ReadError, Refusal};
+use vaultdb_kv::{DiskBudget, Health, KeyBounds, KeySet, ReadError, Refusal};
 
 use super::standby::{lease, numbered, Standby, VALUE_BYTES_MAX};
 use crate::common::{options, until, within};
 
 /// Has staged the first of three pages.
-async fn half_copied(version: u32) -> Standby {
+async fn half_copied() -> Standby {
     let standby = Standby::new().await;
-    standby.node.fake.commit(Command::RaiseVersion { to: version });
     standby.source.write(numbered(0..2_500, Some("old")), None);
     standby.source.set(|behavior| behavior.pages_max = Some(1));
     standby.start().await.unwrap();
@@ -56,7 +55,7 @@ async fn an_unused_source_can_be_followed() {
 
 #[actix_rt::test]
 async fn a_restarted_actor_resumes_the_copy_at_its_revision() {
-    let standby = half_copied(version::FOLLOWING).await;
+    let standby = half_copied().await;
     standby.source.put("later", "1");
     standby.node.inject("follow", ActorFault::Panic).await;
     until("it is restarted", || async { standby.node.restarts("follow").await == 1 }).await;
@@ -67,7 +66,7 @@ async fn a_restarted_actor_resumes_the_copy_at_its_revision() {
 
 #[actix_rt::test]
 async fn a_copy_outlasts_compactions_and_restarts_and_reads_no_key_twice() {
-    let (standby, (id, ttl)) = (half_copied(version::AMENDED_COPIES).await, lease(5, 60));
+    let (standby, (id, ttl)) = (half_copied().await, lease(5, 60));
     standby.source.set(|behavior| behavior.leases = [(id, ttl)].into());
     // More than an entry holds, on both sides of the last key that was read.
     standby.source.write(numbered(10..2_400, Some("new")), None);
@@ -92,7 +91,7 @@ async fn a_copy_outlasts_compactions_and_restarts_and_reads_no_key_twice() {
 
 #[actix_rt::test]
 async fn a_copy_is_not_continued_with_another_history() {
-    let standby = half_copied(version::AMENDED_COPIES).await;
+    let standby = half_copied().await;
     standby.source.put("k00001", "lost");
     until_amended(&standby).await;
     standby
@@ -107,18 +106,8 @@ async fn a_copy_is_not_continued_with_another_history() {
 }
 
 #[actix_rt::test]
-async fn a_copy_whose_revision_is_compacted_begins_again() {
-    let standby = half_copied(version::FOLLOWING).await;
-    standby.source.write(numbered(0..10, None), None);
-    standby.source.compact();
-    standby.source.set(|behavior| behavior.pages_max = None);
-    standby.until_equal().await;
-}
-
-#[actix_rt::test]
 async fn after_a_compaction_the_old_keys_are_served_until_the_new_copy_is_complete() {
     let standby = Standby::new().await;
-    standby.node.fake.commit(Command::RaiseVersion { to: version::AMENDED_COPIES });
     standby.source.write(numbered((0..9_000).step_by(2), Some("old")), None);
     standby.start().await.unwrap();
     standby.until_equal().await;

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use vaultdb_actors::follow::{self, FollowError, Promotion};
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::limits::TTL_SECONDS_MAX;
-use vaultdb_kv::{version, Command, Health, LeaseId};
+use vaultdb_kv::{Health, LeaseId};
 
 use super::control::{assert_conflict, promote};
 use super::standby::{lease, numbered, unreachable, Standby};
@@ -97,7 +97,6 @@ async fn keys_whose_lease_the_source_has_lost_outlive_a_promotion() {
 #[actix_rt::test]
 async fn a_forced_promotion_keeps_the_keys_whose_next_write_has_not_arrived() {
     let standby = Standby::new().await;
-    standby.node.fake.commit(Command::RaiseVersion { to: version::IMPLICIT_LEASES });
     let [copied, replaced, streamed, unused] = [1, 2, 3, 4].map(|id| lease(id, 3_600));
     standby.source.set(|behavior| behavior.is_vaultdb = true);
     standby.source.set(|behavior| behavior.leases = [copied].into());

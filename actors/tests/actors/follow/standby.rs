@@ -31,7 +31,6 @@ impl Standby {
             (FakeSource::new(), Limits { value_bytes_max: VALUE_BYTES_MAX, ..Limits::default() });
         let node =
             TestNode::start(Options { source_connector: Some(source.clone()), limits, ..options }).await;
-        node.fake.enable_following();
         Self { node, source }
     }
 

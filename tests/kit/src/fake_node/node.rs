@@ -62,7 +62,7 @@ impl FakeNode {
         let leadership = Leadership { term: 1, leader: Some(leader(0)), is_local: true };
         let fsyncs = Arc::new(Histogram::new(IO_BOUNDS_US));
         let store = StateMachine::in_memory(StoreOptions::default());
-        let begin = Op::Command(Command::RaiseVersion { to: version::HISTORY }.into());
+        let begin = Op::Command(Command::RaiseVersion { to: version::PEER_MIN }.into());
         store.apply(&[(LogId { term: 1, index: 0 }, begin)]).unwrap();
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
@@ -90,11 +90,6 @@ impl FakeNode {
             stages: Stages::new(Some(fsyncs)),
             proposer: Mutex::default(),
         })
-    }
-
-    /// Raises the cluster version of the store.
-    pub fn enable_following(&self) {
-        self.commit(Command::RaiseVersion { to: version::FOLLOWING });
     }
 
     pub fn set(&self, change: impl FnOnce(&mut Behavior)) {

@@ -16,8 +16,8 @@ use vaultdb_actors::{
 };
 use vaultdb_consensus::{Consensus, SplitBrainStatus};
 use vaultdb_kv::{
-    version, AdminError, Applied, ApplyResult, BlobId, Consistency, Freshness, Key, Lease, LeaseId,
-    LeaseTime, MemberRole, NodeId, Page, PageRequest, ReadError, Refusal, Revision, Tokens, Value, Versioned,
+    AdminError, Applied, ApplyResult, BlobId, Consistency, Freshness, Key, Lease, LeaseId, LeaseTime,
+    MemberRole, NodeId, Page, PageRequest, ReadError, Refusal, Revision, Tokens, Value, Versioned,
 };
 use vaultdb_storage::StateMachine;
 
@@ -182,7 +182,7 @@ impl Replica for FakeNode {
         let committed = applied + behavior.apply_lag;
         ClusterStatus {
             cluster_id: "c".into(),
-            version: version::USERS.max(self.store.applied().version),
+            version: self.store.applied().version,
             node: member(0),
             state: RaftState::Leader,
             leadership: self.leadership.borrow().as_ref().clone(),
