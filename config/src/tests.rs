@@ -243,7 +243,7 @@ fn file_errors_are_one_line() {
         ("inmem = 1", "key inmem in v.toml: \"1\" is not true or false"),
         ("join = [1]", "key join in v.toml: \"[1]\" is not a list of strings"),
         ("id = 7", "key id in v.toml: \"7\" is not a string"),
-        ("cache_bytes = \"1MB\"", "key cache_bytes in v.toml: \"1MB\" is not a size from"),
+        ("cache_bytes = \"1 meg\"", "key cache_bytes in v.toml: \"1 meg\" is not a size from"),
         ("\"a\\nb\" = 1", r"unknown key a\nb in v.toml"),
     ];
     for (text, expected) in cases {

@@ -57,8 +57,8 @@ pub(crate) fn flaw(line: &str) -> Option<&'static str> {
     let repeats_after = |period| bytes.iter().zip(bytes.iter().skip(period)).all(|(a, b)| a == b);
     if is_comment(line) {
         Some("it is a comment")
-    } else if line.contains(char::is_whitespace) {
-        Some("it has spaces")
+    } else if line.contains(|c: char| c.is_whitespace() || c == '\0') {
+        Some("it has spaces or NUL characters")
     } else if line.chars().collect::<HashSet<_>>().len() < DIFFERENT_CHARS_MIN
         || (1..=REPEATED_BYTES_MAX).any(repeats_after)
     {

@@ -4,10 +4,10 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::{Encoding, UTF_8};
 use thiserror::Error;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Of access tokens, join tokens, credentials, sessions and JWTs.
 const TOKEN_PREFIXES: [&str; 5] = ["vdb_", "vdbj_", "vdbn_", "vdbu_", "eyJ"];
 /// After its prefix, a token has at least 43. One that was cut off a little is still worth hiding.
@@ -27,32 +27,34 @@ pub enum BadText {
     NoToken,
 }
 
-/// Removes a byte order mark, and converts UTF-16, which `>` writes in Windows PowerShell. Anything else is neither copied nor
-/// checked, so this costs a JSON parser nothing.
+/// Removes a byte order mark, and converts the UTF-16 that it may announce, which `>` writes in Windows PowerShell. Anything else is neither
+/// copied nor checked, so this costs a JSON parser nothing.
 ///
 /// # Errors
 /// [`BadText::NotUtf16`].
 pub fn to_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, BadText> {
-    let text = match bytes {
-        [0xff, 0xfe, units @ ..] => from_utf16(units, u16::from_le_bytes),
-        [0xfe, 0xff, units @ ..] => from_utf16(units, u16::from_be_bytes),
-        // Without a mark, two ASCII characters show the encoding (RFC 4627, section 3).
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => from_utf16(bytes, u16::from_le_bytes),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => from_utf16(bytes, u16::from_be_bytes),
-        _ => return Ok(Cow::Borrowed(bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes))),
-    };
-    text.map(|text| Cow::Owned(text.into_bytes())).ok_or(BadText::NotUtf16)
+    let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let bytes = &bytes[mark_bytes..];
+    if encoding == UTF_8 {
+        return Ok(Cow::Borrowed(bytes));
+    }
+    let text =
+        encoding.decode_without_bom_handling_and_without_replacement(bytes).ok_or(BadText::NotUtf16)?;
+    Ok(Cow::Owned(text.into_owned().into_bytes()))
 }
 
 /// The text of a file, without a byte order mark. Line ends stay as they are.
 ///
 /// # Errors
-/// [`BadText::NotUtf8`], [`BadText::NotUtf16`].
+/// [`BadText::NotUtf8`], also for a NUL, which no text has. [`BadText::NotUtf16`].
 pub fn decode(bytes: &[u8]) -> Result<String, BadText> {
-    String::from_utf8(to_utf8(bytes)?.into_owned()).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        BadText::NotUtf8 { line: valid.split(|byte| *byte == b'\n').count() }
-    })
+    let bytes = to_utf8(bytes)?;
+    let valid =
+        bytes.utf8_chunks().next().and_then(|chunk| chunk.valid().split('\0').next()).unwrap_or_default();
+    match valid.len() == bytes.len() {
+        true => Ok(valid.to_owned()),
+        false => Err(BadText::NotUtf8 { line: valid.split('\n').count() }),
+    }
 }
 
 /// Removes surrounding space, line ends and byte order marks, which `$(cat FILE)` passes on.
@@ -117,7 +119,8 @@ pub fn without_credentials(message: &str) -> String {
 }
 
 /// The blocks of a PEM file as a strict parser wants them: no indentation, no mark before a block that was appended, LF.
-/// Text between the blocks may have any encoding that extends ASCII.
+/// Text between the blocks may have any encoding that extends ASCII. The parser of rustls would silently skip a block that is
+/// not at the start of a line, such as a revocation list that was appended to another.
 ///
 /// # Errors
 /// [`BadText::NotUtf16`].
@@ -131,12 +134,6 @@ pub fn pem(bytes: &[u8]) -> Result<String, BadText> {
         .filter(|line| !line.is_empty())
         .flat_map(|line| [line, "\n"])
         .collect())
-}
-
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks() else { return None };
-    // UTF-32 has the same first bytes, and reads as UTF-16 with a NUL after each character.
-    char::decode_utf16(pairs.iter().copied().map(unit)).map(|c| c.ok().filter(|c| *c != '\0')).collect()
 }
 
 /// Lowercase hexadecimal, as `sha256sum` prints a hash.
@@ -153,13 +150,9 @@ mod tests {
     use crate::{ClusterSecrets, JoinToken};
 
     fn encodings(text: &str) -> Vec<Vec<u8>> {
-        let both = [text.to_owned(), format!("{BYTE_ORDER_MARK}{text}")];
-        let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-        both.iter()
-            .flat_map(|text| {
-                [text.clone().into(), utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)]
-            })
-            .collect()
+        let marked = format!("{BYTE_ORDER_MARK}{text}");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
+        vec![text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
     }
 
     #[test]
@@ -174,8 +167,11 @@ mod tests {
     #[test]
     fn other_encodings_are_named() {
         assert_eq!(decode(b"a\nZo\xeb\n"), Err(BadText::NotUtf8 { line: 2 }));
-        for bytes in [&b"\xff\xfea\0b"[..], b"\xff\xfe\0\xd8", b"\xff\xfe\0\0a\0\0\0"] {
+        for bytes in [&b"\xff\xfea\0b"[..], b"\xff\xfe\0\xd8"] {
             assert_eq!(decode(bytes), Err(BadText::NotUtf16), "{bytes:?}");
+        }
+        for bytes in [&b"a\0b\0"[..], b"\xff\xfe\0\0a\0\0\0"] {
+            assert_eq!(decode(bytes), Err(BadText::NotUtf8 { line: 1 }), "{bytes:?}");
         }
     }
 
@@ -232,7 +228,7 @@ mod tests {
 
         #[test]
         fn no_bytes_make_a_reader_panic(
-            start in prop::sample::select(vec![&b""[..], b"\xff\xfe", b"\xfe\xff", UTF8_MARK, b"a\0b\0"]),
+            start in prop::sample::select(vec![&b""[..], b"\xff\xfe", b"\xfe\xff", b"\xef\xbb\xbf", b"a\0b\0"]),
             rest in prop::collection::vec(any::<u8>(), 0..12),
         ) {
             let bytes = [start, &rest].concat();

@@ -243,7 +243,7 @@ mod tests {
             (&["--endpoints=h"], "--endpoints"),
             (&["--verify", "mixed"], "--verify"),
             (&["erase"], "erase"),
-            (&["--value-size=1MB"], "--value-size"),
+            (&["--value-size=1meg"], "--value-size"),
             (&["--value-size=9999GiB"], "--value-size"),
         ] {
             let refused = plan(args).expect_err("must be refused");

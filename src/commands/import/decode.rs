@@ -4,7 +4,7 @@
 
 use std::io::{self, BufRead, Cursor, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_16BE, UTF_16LE, UTF_8};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 const DECODED_BYTES_MAX: usize = 64 * 1024;
 
@@ -14,12 +14,7 @@ pub fn to_utf8<'a>(
     mut input: impl BufRead + 'a,
     given: Option<&'static Encoding>,
 ) -> io::Result<Box<dyn Read + 'a>> {
-    let unmarked = match start {
-        [1..=255, 0, 1..=255, 0, ..] => UTF_16LE,
-        [0, 1..=255, 0, 1..=255, ..] => UTF_16BE,
-        _ => UTF_8,
-    };
-    let (encoding, mark_bytes) = Encoding::for_bom(start).unwrap_or((given.unwrap_or(unmarked), 0));
+    let (encoding, mark_bytes) = Encoding::for_bom(start).unwrap_or((given.unwrap_or(UTF_8), 0));
     input.read_exact(&mut vec![0; mark_bytes])?;
     if encoding == UTF_8 {
         // The readers check it, and know the line.

@@ -44,6 +44,9 @@ impl<'a> Records<'a> {
         }
         let text = to_utf8(&start, input, args.encoding).and_then(|text| skip_lines(text, args.skip_lines));
         let (start, text) = text.and_then(look_ahead).map_err(BadLine::everywhere)?;
+        if start.iter().take_while(|byte| **byte != b'\n').any(|byte| *byte == 0) {
+            return Err(BadLine::everywhere("it is not UTF-8 text: name its encoding with --encoding"));
+        }
         let (sample, mut notes) = (Sample::new(&start, file, args.skip_lines), Notes::default());
         let lines = |text| Lines::new(text, sample.terminator, sample.skipped);
         let format = match args.format {

@@ -81,11 +81,10 @@ fn the_same_pairs_are_read_however_they_were_saved() {
         let windows = text.replace("\r\n", "\n").replace('\n', "\r\n");
         let marked = format!("\u{feff}{text}");
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-        let saved: [Vec<u8>; 6] = [
+        let saved: [Vec<u8>; 5] = [
             text.into(),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
-            utf16(&windows, u16::to_le_bytes),
             marked.into(),
             windows.into(),
         ];
@@ -193,6 +192,7 @@ fn errors_name_the_line() {
         (b"a,1\n,2\n", "line 2: a key must have at least one byte"),
         (b"a,1\nb,caf\xe9\n", "line 2: it is not UTF-8"),
         (b"\xff\xfea\0,\0\x00\xd8\n\0", "it is cut off, or is not UTF-16LE"),
+        (b"a\0=\0b\0\n\0", "--encoding"),
         (b"A=1\nB\n", "line 2: expected KEY=value"),
         (b"A=1\nB=\"2\nC=3\n", "line 2: a quote is not closed"),
         (b"A=\"C:\\temp\"\n", "line 1: in double quotes"),

@@ -75,7 +75,7 @@ fn bad_variables() {
         ("VAULTDB_HADDR", "x"),
         ("VAULTDB_HEARTBEAT_INTERVAL_MS", "fast"),
         ("VAULTDB_HTTP_WORKERS", "-1"),
-        ("VAULTDB_CACHE_BYTES", "1MB"),
+        ("VAULTDB_CACHE_BYTES", "1 meg"),
         ("VAULTDB_LOG", "loud"),
         ("VAULTDB_ELECTION_TIMEOUT_MS_MIN", "100"),
         ("VAULTDB_CONFIG", "/no/such/file"),

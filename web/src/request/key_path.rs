@@ -3,7 +3,10 @@
 //! Works on the path as it was sent. actix-web decodes parts of a path and replaces invalid UTF-8, which would
 //! merge different keys.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use vaultdb_kv::Key;
 
 use crate::problem::{Code, Problem};
@@ -43,29 +46,14 @@ pub(crate) fn text_key_from_path(raw: &str) -> Result<Key, Problem> {
 /// # Errors
 /// The position of a `%` without two hexadecimal digits.
 pub(crate) fn percent_decode(raw: &str) -> Result<Bytes, usize> {
-    let bytes = raw.as_bytes();
-    let Some(first) = bytes.iter().position(|&b| b == b'%') else {
-        return Ok(Bytes::copy_from_slice(bytes));
+    // The library would keep a malformed escape as it is.
+    let is_escape = |at: usize| {
+        raw.as_bytes().get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit))
     };
-    let mut decoded = Vec::with_capacity(bytes.len());
-    decoded.extend_from_slice(&bytes[..first]);
-    let mut at = first;
-    while let Some(&byte) = bytes.get(at) {
-        if byte == b'%' {
-            let high = bytes.get(at + 1).and_then(|b| hex_digit(*b)).ok_or(at)?;
-            let low = bytes.get(at + 2).and_then(|b| hex_digit(*b)).ok_or(at)?;
-            decoded.push(high << 4 | low);
-            at += 3;
-        } else {
-            decoded.push(byte);
-            at += 1;
-        }
+    match raw.match_indices('%').find(|(at, _)| !is_escape(*at)) {
+        Some((at, _)) => Err(at),
+        None => Ok(Bytes::copy_from_slice(&Cow::from(percent_decode_str(raw)))),
     }
-    Ok(decoded.into())
-}
-
-fn hex_digit(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).map(|value| value as u8)
 }
 
 /// Quotes a client's input for an error message: printable and of limited length.

@@ -1,6 +1,7 @@
 //! Steps through JSON and counts its lines. It only finds where a value ends: serde_json checks and decodes it.
 //!
-//! serde_json alone cannot pause within an array, and would turn the number `12.50` into `12.5`.
+//! serde_json alone cannot pause within an array, and would turn the number `12.50` into `12.5`. The streaming readers that take
+//! comments and trailing commas do not return a nested value as it is written, which is what gets stored.
 
 use std::fmt::Display;
 use std::io::BufRead;
