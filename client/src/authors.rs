@@ -1,4 +1,4 @@
-//! Who has changed what: the versions of a key with their authors, and the log of recent changes.
+//! Who has changed what: the log of recent changes.
 
 use bytes::Bytes;
 use hyper::Method;
@@ -7,26 +7,8 @@ use vaultdb_kv::{Moment, Revision};
 
 use crate::error::RequestError;
 use crate::failover::Failover;
-use crate::history::KeyVersion;
 use crate::item::key_field;
 use crate::request::Request;
-
-/// Like [`KeyHistory`](crate::KeyHistory), with the author of each version.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuthoredHistory {
-    pub versions: Vec<AuthoredVersion>,
-    pub next: Option<String>,
-    pub oldest_revision: Revision,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuthoredVersion {
-    #[serde(flatten)]
-    pub version: KeyVersion,
-    /// See [`LogEntry::author`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub author: Option<String>,
-}
 
 /// The answer to `GET /v1/log`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -236,19 +236,9 @@ impl Client {
         self.begin_download(address, Request::new(Method::GET, path), self.limits.idle_timeout).await
     }
 
-    /// Like [`Client::download`], for a backup in the newest format of this release. If `address` is `one_of_several`, a node that
-    /// has founded a second cluster refuses.
+    /// Like [`Client::download`], for a backup in a format up to this one. If `address` is `one_of_several`, a node that has founded a second
+    /// cluster refuses.
     pub async fn download_backup(
-        &self,
-        address: &str,
-        path: &str,
-        one_of_several: bool,
-    ) -> Result<Download, ClientError> {
-        self.download_backup_as(BackupFormat::NEWEST, address, path, one_of_several).await
-    }
-
-    /// Like [`Client::download_backup`], in a format up to this one.
-    pub async fn download_backup_as(
         &self,
         format: BackupFormat,
         address: &str,

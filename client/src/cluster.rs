@@ -12,7 +12,7 @@ use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::member::check_address;
 use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 
-use crate::authors::{AuthoredHistory, ChangeLog};
+use crate::authors::ChangeLog;
 use crate::callers::{BusiestCallers, Reports, SlowRequests};
 use crate::client::{Client, Credentials, Limits, Response};
 use crate::copy::{CopyKind, CopyOptions, Copying};
@@ -28,7 +28,7 @@ use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo
 use crate::quotas::Quotas;
 use crate::request::Request;
 use crate::settings::Settings;
-use crate::txn::{Counted, DeletedKeys, Txn, TxnReport, TxnResponse};
+use crate::txn::{Counted, DeletedKeys, Txn, TxnResponse};
 use crate::usage::{Usage, UsageQuery};
 use crate::users::Users;
 use crate::watch::{Watch, WatchOptions};
@@ -151,7 +151,8 @@ impl Cluster {
             self.with_consistency(Request::named(Method::GET, KEYS, key.as_ref()).at(self.revision));
         let decode = |Response { etag, lineage, lease, body, .. }| {
             let revision = etag.ok_or_else(|| ErrorKind::Unexpected("it has no revision".into()))?;
-            let (created, version) = lineage.unwrap_or_default();
+            let (created, version) =
+                lineage.ok_or_else(|| ErrorKind::Unexpected("it has no version".into()))?;
             Ok(Versioned { value: body.into(), revision, created, version, lease })
         };
         match self.nodes.read(request, decode).await {
@@ -207,11 +208,6 @@ impl Cluster {
 
     /// A comparison that does not hold is not an error: see [`TxnResponse::succeeded`].
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, WriteError> {
-        self.nodes.write(Request::post("/v1/txn", txn)).await
-    }
-
-    /// Like [`Cluster::txn`], and also returns the sums of increments.
-    pub async fn transact(&self, txn: &Txn) -> Result<TxnReport, WriteError> {
         self.nodes.write(Request::post("/v1/txn", txn)).await
     }
 
@@ -285,22 +281,6 @@ impl Cluster {
         before: Option<Revision>,
         limit: usize,
     ) -> Result<KeyHistory, RequestError> {
-        let AuthoredHistory { versions, next, oldest_revision } =
-            self.history_with_authors(key, before, limit).await?;
-        Ok(KeyHistory {
-            versions: versions.into_iter().map(|authored| authored.version).collect(),
-            next,
-            oldest_revision,
-        })
-    }
-
-    /// Like [`Cluster::history`], and also returns who has written each version.
-    pub async fn history_with_authors(
-        &self,
-        key: impl AsRef<[u8]>,
-        before: Option<Revision>,
-        limit: usize,
-    ) -> Result<AuthoredHistory, RequestError> {
         let path = format!("/v1/history?before={}&limit={limit}", before.unwrap_or(Revision::MAX));
         let request = self.with_consistency(Request::new(Method::GET, path).query("key", key));
         self.nodes.read_json(request).await

@@ -28,15 +28,7 @@ pub struct CopyReport {
     pub revision: Revision,
     /// Path and query of the request that does the next batch.
     pub next: Option<String>,
-}
-
-/// The response to `POST /v1/copy` and `POST /v1/move`. A further field in [`CopyReport`] would break the programs that construct one.
-#[doc(hidden)]
-#[derive(Debug, Serialize, Deserialize)]
-pub struct CopyResponse {
-    #[serde(flatten)]
-    pub report: CopyReport,
-    /// The number of keys that were gone at their turn. It is `None` if the node cannot tell, or runs a release before 0.9.0.
+    /// The number of keys that were gone at their turn. It is `None` if the node cannot tell.
     pub missing: Option<u64>,
 }
 
@@ -158,12 +150,12 @@ impl Copying {
         }
         let Some(next) = &self.next else { return Ok(None) };
         let request = Request::new(Method::POST, next);
-        let CopyResponse { report, missing } = self.nodes.write_part(request, &mut self.is_uncertain).await?;
+        let report: CopyReport = self.nodes.write_part(request, &mut self.is_uncertain).await?;
         let before = self.sums.unwrap_or(Sums { keys: 0, leased: 0, missing: Some(0) });
         self.sums = Some(Sums {
             keys: before.keys + report.keys,
             leased: before.leased + report.leased,
-            missing: before.missing.zip(missing).map(|(before, missing)| before + missing),
+            missing: before.missing.zip(report.missing).map(|(before, missing)| before + missing),
         });
         self.next.clone_from(&report.next);
         Ok(Some(report))

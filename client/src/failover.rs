@@ -99,7 +99,7 @@ pub(crate) struct Failover {
 pub(crate) struct Served<T> {
     pub(crate) answer: T,
     pub(crate) endpoint: usize,
-    /// A node always names it for a watch or a listing, from release 0.7.0 on.
+    /// A node always names it for a watch or a listing.
     pub(crate) cluster: Option<Named>,
 }
 

@@ -35,6 +35,8 @@ pub struct DiffPage {
     pub changes: Vec<KeyDiff>,
     /// Path and query of the next page.
     pub next: Option<String>,
+    #[serde(flatten)]
+    pub times: Times,
 }
 
 /// The answer to `GET /v1/history`.
@@ -56,9 +58,12 @@ pub struct KeyVersion {
     pub time_ms: Option<u64>,
     /// `None` if the key was deleted.
     pub state: Option<Versioned>,
+    /// See [`LogEntry::author`](crate::LogEntry::author).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
 }
 
-/// The Unix times in milliseconds that `from` and `to` of a request meant. `None` for a revision, and from nodes of release 0.3.0.
+/// The Unix times in milliseconds that `from` and `to` of a request meant. `None` for a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Times {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,15 +73,6 @@ pub struct Times {
     /// The clock of the node, if it resolved a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub now_ms: Option<u64>,
-}
-
-/// A [`DiffPage`] or an [`UndoReport`], as a node sends it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WithTimes<T> {
-    #[serde(flatten)]
-    pub answer: T,
-    #[serde(flatten)]
-    pub times: Times,
 }
 
 /// The keys that differ between two revisions, in byte order.
@@ -89,8 +85,8 @@ pub struct Diff {
 
 impl Diff {
     pub(crate) async fn begin(nodes: &Failover, request: Request) -> Result<Self, RequestError> {
-        let WithTimes { answer: page, times } = nodes.read_json(request).await?;
-        Ok(Self { nodes: nodes.clone(), page, times })
+        let page: DiffPage = nodes.read_json(request).await?;
+        Ok(Self { nodes: nodes.clone(), times: page.times, page })
     }
 
     pub fn times(&self) -> Times {
@@ -134,6 +130,8 @@ pub struct UndoReport {
     pub next: Option<String>,
     /// Why the part after the last one failed.
     pub error: Option<PartError>,
+    #[serde(flatten)]
+    pub times: Times,
 }
 
 /// One transaction of an undo.

@@ -33,7 +33,7 @@ pub struct Versioned {
     #[serde(flatten, with = "value_field")]
     pub value: Bytes,
     pub revision: Revision,
-    /// The revision that created the key. Like `version`, it starts anew after a delete, and is 0 from a node of release 0.2.
+    /// The revision that created the key. Like `version`, it starts anew after a delete.
     pub created: Revision,
     /// How often the key was set.
     pub version: u64,

@@ -46,16 +46,16 @@ mod value_diff;
 mod watch;
 mod watch_stream;
 
-pub use authors::{AuthoredHistory, AuthoredVersion, ChangeLog, ChangedKey, LogEntry, LogPage};
+pub use authors::{ChangeLog, ChangedKey, LogEntry, LogPage};
 pub use callers::{BusiestCallers, CallerLoad, SlowRequest, SlowRequests, StageTime};
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
-pub use copy::{CopyOptions, CopyReport, CopyResponse, Copying, Shortfall};
+pub use copy::{CopyOptions, CopyReport, Copying, Shortfall};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
 pub use follow::{Follow, FollowSource};
 pub use history::{
     Compacted, Diff, DiffPage, KeyDiff, KeyHistory, KeyVersion, Moment, PartError, Revisions, Times, Undo,
-    UndoPart, UndoReport, WithTimes,
+    UndoPart, UndoReport,
 };
 pub use hyper::Method;
 pub use item::{decode_field, Entry, Item, Versioned};
@@ -70,9 +70,7 @@ pub use quotas::{Quota, QuotaChanged, QuotaList, QuotaUsage, Quotas};
 pub use settings::Settings;
 #[doc(hidden)]
 pub use tls_failure::TlsFailure;
-pub use txn::{
-    Compare, Counted, DeletedKeys, Keys, OpReport, OpResult, Operation, Txn, TxnReport, TxnResponse,
-};
+pub use txn::{Compare, Counted, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
 pub use usage::{PartUsage, Usage, UsageAmount, UsageOrder, UsageQuery, UsageSize, UsageTotal};
 pub use users::{RoleInfo, UserInfo, Users};
 pub use value_diff::{DiffLine, LineKind, ValueDiff};

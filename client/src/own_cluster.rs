@@ -18,7 +18,7 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    /// `None` for a second cluster, a proxy, or a node before release 0.4.0.
+    /// `None` for a second cluster or a proxy.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let text = |name| Some(headers.get(name)?.to_str().ok()?.to_owned());
         Some(Self { id: text(CLUSTER_HEADER)?, replaces: text("vault-replaces") })

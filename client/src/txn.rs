@@ -108,7 +108,7 @@ impl Operation {
         Self::named("get", keys.0.with("limit", 0))
     }
 
-    /// Adds to a counter. [`Cluster::transact`](crate::Cluster::transact) returns the sum.
+    /// Adds to a counter. Its result has the sum.
     pub fn incr(key: impl AsRef<[u8]>, by: i64) -> Self {
         Self::named("incr", Keys::one(key).0.with("by", by))
     }
@@ -150,6 +150,7 @@ pub struct TxnResponse {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
+#[non_exhaustive]
 pub enum OpResult {
     Get {
         items: Vec<Entry>,
@@ -159,31 +160,13 @@ pub enum OpResult {
     Delete {
         deleted: u64,
     },
+    Incr {
+        value: i64,
+    },
     Txn {
         succeeded: bool,
         results: Vec<OpResult>,
     },
-    // This variant must be the last one, because every object matches it.
-    Set {},
-}
-
-/// Like [`TxnResponse`], with the results of all kinds of operations.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TxnReport {
-    pub succeeded: bool,
-    pub revision: Revision,
-    pub results: Vec<OpReport>,
-}
-
-/// Like [`OpResult`], which cannot get more variants because programs match on all of them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-#[non_exhaustive]
-pub enum OpReport {
-    Get { items: Vec<Entry>, count: u64 },
-    Delete { deleted: u64 },
-    Incr { value: i64 },
-    Txn { succeeded: bool, results: Vec<OpReport> },
     // This variant must be the last one, because every object matches it.
     Set {},
 }

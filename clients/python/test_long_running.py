@@ -59,8 +59,8 @@ class LongRunning(unittest.TestCase):
             db.move("contested/", "lost/", prefix=True)
         self.assertEqual((refused.exception.code, db.get("lost/a")), ("key_not_found", None))
 
-    def disturbed_move(self, folder, before_batch, disturb, drops_field=False):
-        """Moves 200 keys. Another client calls `disturb` before a batch. With `drops_field`, the node acts as one of 0.8.0."""
+    def disturbed_move(self, folder, before_batch, disturb, cannot_tell=False):
+        """Moves 200 keys. Another client calls `disturb` before a batch. With `cannot_tell`, the node cannot tell what is missing."""
         db, rival = client(NODE), client(NODE)
         for at in (0, 100):
             db.txn({"then": [{"set": {"key": f"{folder}/from/{number:03}", "value": ""}} for number in range(at, at + 100)]})
@@ -71,22 +71,22 @@ class LongRunning(unittest.TestCase):
                 with ThreadPoolExecutor() as pool:
                     pool.submit(disturb, rival).result()
             report = (await send(request)).json()
-            if drops_field:
-                del report["missing"]
+            if cannot_tell:
+                report["missing"] = None
             return mock.Mock(json=lambda: report)
 
         db._nodes.request = request
         return db.move(f"{folder}/from/", f"{folder}/to/", prefix=True)
 
     def test_a_move_fails_if_a_key_is_gone_at_its_turn(self):
-        for folder, drops_field, code in [("told", False, "conflict"), ("untold", True, "compacted")]:
+        for folder, cannot_tell, code in [("told", False, "conflict"), ("untold", True, "compacted")]:
             with self.assertRaisesRegex(vaultdb.Error, "moved only 199 of 200 keys") as failed:
-                self.disturbed_move(folder, 2, lambda rival, folder=folder: rival.delete(f"{folder}/from/150"), drops_field)
+                self.disturbed_move(folder, 2, lambda rival, folder=folder: rival.delete(f"{folder}/from/150"), cannot_tell)
             self.assertEqual(failed.exception.code, code)
             self.assertNotIsInstance(failed.exception, vaultdb.NotApplied)
 
     def test_a_move_succeeds_by_its_counts_if_the_node_cannot_tell(self):
-        self.assertEqual(self.disturbed_move("counted", 2, lambda rival: rival.put("counted/from/new", ""), drops_field=True), 200)
+        self.assertEqual(self.disturbed_move("counted", 2, lambda rival: rival.put("counted/from/new", ""), cannot_tell=True), 200)
 
     def test_a_move_stops_if_its_first_batch_moves_nothing(self):
         def take_first_keys(rival):

@@ -72,8 +72,8 @@ class AnyNode(unittest.TestCase):
     def test_a_lock_has_one_holder(self):
         db = client(NODE)
         first = db.lock("job", 600)
-        with self.assertWarnsRegex(DeprecationWarning, "give `wait`"):
-            self.assertIsNone(client(NODE, timeout=3).lock("job", 600))
+        with self.assertRaises(vaultdb.NotApplied):
+            db.lock("job", 600, wait=0)
         db.revoke_lease(first.lease)
         self.assertGreater(db.lock("job", 600).fence, first.fence)
 

@@ -1,14 +1,10 @@
 //! Prepares the arguments for clap: flags with one dash, flags before their command, and misspelt commands.
-//!
-//! Invariant: a command line that started a node in release 0.3.0 or later still does, although later commands have taken more names.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use clap::Parser;
-
-use crate::commands::node_args::{variable, NodeArgs};
+use crate::commands::node_args::variable;
 use crate::failure::Failure;
 
 /// Flags of client commands that may also come before the command. Each takes a value.
@@ -129,41 +125,6 @@ fn similar_command<'a>(root: &'a clap::Command, word: &str) -> Option<&'a str> {
     (typos <= name.len().div_ceil(LETTERS_PER_TYPO)).then_some(name)
 }
 
-const LATER_COMMANDS: [&str; 19] = [
-    "check", "config", "cp", "du", "etcd", "follow", "grep", "history", "incr", "leader", "lease", "log",
-    "mv", "quota", "role", "run", "top", "user", "version",
-];
-
-#[derive(Parser)]
-struct NodeLine {
-    #[command(flatten)]
-    node: NodeArgs,
-}
-
-fn parse_node(args: &[OsString]) -> Option<NodeArgs> {
-    NodeLine::try_parse_from(["vaultdb".into()].iter().chain(args)).ok().map(|line| line.node)
-}
-
 fn has_node_variable(env: &[(OsString, OsString)]) -> bool {
     variable(env, "VAULTDB_ID").or(variable(env, "VAULTDB_CONFIG")).is_some()
-}
-
-/// The arguments of a node, if they begin with a data directory that has the name of a later command.
-pub fn node_in_directory(args: &[OsString], env: &[(OsString, OsString)]) -> Option<NodeArgs> {
-    let word = args.first().filter(|word| LATER_COMMANDS.iter().any(|name| word == name))?;
-    let node = parse_node(args)?;
-    let mut flags = args.iter().filter_map(|arg| arg.to_str()?.strip_prefix("--")?.split('=').next());
-    let has_node_flag = flags.any(|flag| flag != "tls-ca");
-    // Commands are also run with the variables of a node, as in its container. Those then name its directory.
-    let has_other_directory = || parse_node(&[]).is_some_and(|node| node.config(env.to_vec()).is_ok());
-    let is_node =
-        has_node_flag || (has_node_variable(env) && (Path::new(word).is_dir() || !has_other_directory()));
-    is_node.then_some(node)
-}
-
-/// The commands of which a word may be a misspelling. With the variables of a node, `db` is its directory, and no slip for `du`.
-pub fn suggested_commands(root: &clap::Command, env: &[(OsString, OsString)]) -> clap::Command {
-    let is_suggested =
-        |command: &&clap::Command| !has_node_variable(env) || !LATER_COMMANDS.contains(&command.get_name());
-    clap::Command::new("vaultdb").subcommands(root.get_subcommands().filter(is_suggested).cloned())
 }

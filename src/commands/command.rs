@@ -11,8 +11,7 @@ use vaultdb_config::Config;
 
 use crate::commands::access::token::TokenArgs;
 use crate::commands::arguments::{
-    move_command_first, node_in_directory, refuse_unknown_command, split_prefix_switch, suggested_commands,
-    with_two_dashes,
+    move_command_first, refuse_unknown_command, split_prefix_switch, with_two_dashes,
 };
 use crate::commands::backup::BackupArgs;
 use crate::commands::block_on::block_on;
@@ -91,10 +90,7 @@ impl Command {
         let root = CommandLine::command();
         let mut args = with_two_dashes(&root, args);
         let name = move_command_first(&root, &mut args);
-        if let Some(node) = node_in_directory(&args, &env) {
-            return Ok(Command::RunNode(Box::new(node.config(env)?)));
-        }
-        refuse_unknown_command(&suggested_commands(&root, &env), &args, &env)?;
+        refuse_unknown_command(&root, &args, &env)?;
         split_prefix_switch(&root, &mut args);
         args.insert(0, root.get_name().into());
         let matches = with_grouped_commands(root).try_get_matches_from(args);
@@ -275,7 +271,7 @@ mod tests {
     #[test]
     fn a_guessed_command_does_not_replace_the_directory_of_the_settings() {
         let settings = [("VAULTDB_DATA_DIR", "/d")];
-        for word in ["server", "agent", "start", "serve", "run"] {
+        for word in ["server", "agent", "start", "serve"] {
             for args in [[word, "-id", "n"], ["-id", "n", word]] {
                 assert!(refused(&args, &settings).contains("the settings name \"/d\""), "{args:?}");
                 assert!(config(&args).notices.concat().contains(&format!("./{word}")), "{args:?}");
@@ -290,35 +286,6 @@ mod tests {
         assert!(matches!(parse_line(&["probe"], &[]), Ok(Command::Named(..))));
         assert!(matches!(parse_line(&["probe", "--help"], &[]), Ok(Command::Print(_))));
         assert!(matches!(parse_line(&["-id", "n", "./probe"], &[]), Ok(Command::RunNode(_))));
-    }
-
-    #[test]
-    fn a_data_directory_of_release_0_3_0_may_have_the_name_of_a_later_command() {
-        let named = [("VAULTDB_ID", "n")];
-        for dir in ["du", "follow", "history", "leader", "lease", "db", "leaders", "leases"] {
-            for (args, env) in
-                [(&["-id", "n", dir][..], &[][..]), (&[dir, "-id", "n"], &[]), (&[dir], &named)]
-            {
-                let parsed = parse_line(args, env);
-                assert!(
-                    matches!(&parsed, Ok(Command::RunNode(config)) if config.data_dir.ends_with(dir)),
-                    "{args:?}"
-                );
-            }
-        }
-        let of_container = [("VAULTDB_ID", "n"), ("VAULTDB_DATA_DIR", "/no/such")];
-        for args in [
-            &["du"][..],
-            &["leader"],
-            &["leader", "move"],
-            &["history", "k"],
-            &["lease", "list"],
-            &["follow"],
-        ] {
-            for env in [&[][..], &of_container] {
-                assert!(matches!(parse_line(args, env), Ok(Command::Named(..))), "{args:?}");
-            }
-        }
         assert!(refused(&["histroy", "k"], &[]).contains("did you mean \"history\"?"));
     }
 

@@ -1,40 +1,26 @@
 //! The file with the cluster secret, and how a new node gets it from a member.
 
-use std::future::ready;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
 use vaultdb_client::tls::trust_pin;
 use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
 use vaultdb_kv::limits::CLUSTER_SECRET_BYTES_MIN;
 use vaultdb_kv::{text, unix_ms, Backoff, ClusterSecrets, JoinToken};
-use vaultdb_tls::Certificates;
 
 use crate::failure::Failure;
 use crate::input_file::read_bytes;
-use crate::security::own_certificate::own_certificate;
 use crate::security::stored_secret::{self, FILE};
 
 /// A pause follows each round in which all members refused.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-/// For members to say which secrets they have. Nodes that start together wait this long for each other.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the configured file says, or else the one in the data directory.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Loaded {
-    pub secrets: Result<ClusterSecrets, Failure>,
-    /// Each line as it is, if that gives other secrets. A cluster from before release 0.4.0 may run on these.
-    pub verbatim: Option<ClusterSecrets>,
-}
-
-/// `is_member`: the node was started before.
-pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<Loaded>, Failure> {
+/// Returns the secrets of the configured file, or else of the one in the data directory. `is_member`: the node was started before.
+pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<ClusterSecrets>, Failure> {
     let own = config.data_dir.join(FILE);
     let stored = match read_stored(&config.data_dir) {
         _ if config.inmem => None,
@@ -49,16 +35,10 @@ pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<Loaded>, F
         (None, Some(stored)) => (&own, stored.clone()),
         (None, None) => return Ok(None),
     };
-    // UTF-16 without a byte order mark is also valid UTF-8, with NULs. Earlier releases made a secret of that.
-    let is_utf16 = text.contains('\0') && !stored.as_ref().is_some_and(|stored| stored.contains('\0'));
-    let text = if is_utf16 { text::decode(text.as_bytes()).unwrap_or(text) } else { text };
     // In any other directory, a person has put the file.
     let in_use = stored.filter(|_| is_member || config.join_token.is_some());
     let secrets = ClusterSecrets::from_file(&text, in_use.as_deref().unwrap_or_default());
-    let secrets = secrets.map_err(|error| Failure::usage(format!("{}: {error}", path.display())));
-    let verbatim = ClusterSecrets::parse(&text).ok();
-    let verbatim = verbatim.filter(|verbatim| in_use.is_none() && secrets.as_ref() != Ok(verbatim));
-    Ok(Some(Loaded { secrets, verbatim }))
+    secrets.map(Some).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
 /// People also give the secret itself in place of its file.
@@ -101,18 +81,6 @@ pub(super) fn store(config: &Config, secrets: &ClusterSecrets) -> Result<(), Fai
         return Ok(());
     }
     stored_secret::write(&config.data_dir, secrets).map_err(Failure::other)
-}
-
-/// Whether a node that this one is told to join has exactly these secrets. It has to show all of them, so it is not enough to
-/// guess a comment.
-pub(super) async fn is_used_by_a_member(config: &Config, secrets: &ClusterSecrets) -> Result<bool, Failure> {
-    let certificates = Certificates::new(secrets, &[], own_certificate(config));
-    let tls = certificates.map_err(Failure::usage)?.http_client();
-    let credentials = Credentials::secure(tls, secrets.admin_credential(unix_ms()));
-    let client = Client::new(Limits { timeout: ASK_TIMEOUT, ..Limits::default() }, credentials);
-    let members = config.join.iter().chain(&config.peers).filter(|member| **member != config.advertise_haddr);
-    let answers: FuturesUnordered<_> = members.map(|member| client.cluster_secret(member)).collect();
-    Ok(answers.any(|answer| ready(answer.as_ref() == Ok(secrets))).await)
 }
 
 /// Retries with back-off until a member gives the secret or refuses the token.
@@ -166,10 +134,6 @@ mod tests {
         ClusterSecret::random().expect("random numbers").into()
     }
 
-    fn loaded(config: &Config, is_member: bool) -> Result<Option<ClusterSecrets>, Failure> {
-        load(config, is_member)?.map(|loaded| loaded.secrets).transpose()
-    }
-
     #[test]
     fn the_configured_secret_replaces_the_stored_one() {
         let root = tempfile::tempdir().expect("temporary directory");
@@ -182,14 +146,14 @@ mod tests {
         store(&config, &old).expect("stored");
         let credential = admin_credential(root.path()).expect("it has a secret");
         assert_eq!(old.verify_credential(&credential, unix_ms()), Some(Principal::Admin));
-        assert_eq!(loaded(&config, true), Ok(Some(old)));
+        assert_eq!(load(&config, true), Ok(Some(old)));
 
         config.cluster_secret_file = Some(file.clone());
-        assert!(loaded(&config, true).expect_err("missing").to_string().contains("does not exist"));
+        assert!(load(&config, true).expect_err("missing").to_string().contains("does not exist"));
         fs::write(&file, "short").expect("written");
-        assert!(loaded(&config, true).expect_err("short").to_string().contains(&file.display().to_string()));
+        assert!(load(&config, true).expect_err("short").to_string().contains(&file.display().to_string()));
         fs::write(&file, COMMENT.to_owned() + &new.to_text()).expect("written");
-        assert_eq!(loaded(&config, true), Ok(Some(new)));
+        assert_eq!(load(&config, true), Ok(Some(new)));
         assert_eq!(load(&Config { inmem: true, cluster_secret_file: None, ..config }, false), Ok(None));
     }
 
@@ -205,9 +169,9 @@ mod tests {
         let secrets = random();
         let text = format!("\u{feff}{COMMENT}{}", secrets.to_text()).replace('\n', "\r\n");
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [text.as_bytes(), &utf16, &utf16[2..]] {
+        for bytes in [text.as_bytes(), &utf16] {
             fs::write(&file, bytes).expect("written");
-            assert_eq!(loaded(&config, false), Ok(Some(secrets.clone())));
+            assert_eq!(load(&config, false), Ok(Some(secrets.clone())));
         }
     }
 
@@ -227,7 +191,7 @@ mod tests {
         let secrets = random();
         let text = COMMENT.to_owned() + &secrets.to_text();
         fs::write(root.path().join(FILE), &text).expect("written");
-        assert_eq!(loaded(&config, false), Ok(Some(secrets)));
-        assert_eq!(loaded(&config, true), Ok(ClusterSecrets::parse(&text).ok()));
+        assert_eq!(load(&config, false), Ok(Some(secrets)));
+        assert_eq!(load(&config, true), Ok(ClusterSecrets::parse(&text).ok()));
     }
 }

@@ -7,14 +7,14 @@ use vaultdb_consensus::wal_dir;
 use vaultdb_kv::{ClusterSecret, ClusterSecrets, JoinToken};
 
 use crate::failure::Failure;
-use crate::security::cluster_secret::{fetch, is_used_by_a_member, load, store, Loaded};
+use crate::security::cluster_secret::{fetch, load, store};
 use crate::security::stored_secret;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mode {
     Plain,
     /// The node is secure, with a secret that it has or was given.
-    Known(Loaded),
+    Known(ClusterSecrets),
     /// The node is secure, with the secret of the cluster that this token is for.
     Join(JoinToken),
     /// The node is secure. It creates a cluster, and a new secret for it.
@@ -52,10 +52,7 @@ impl Mode {
     pub async fn find_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
         Ok(Some(match self {
             Mode::Plain => return Ok(None),
-            Mode::Known(Loaded { secrets, verbatim }) => match verbatim {
-                Some(verbatim) if is_used_by_a_member(config, &verbatim).await? => verbatim,
-                _ => secrets?,
-            },
+            Mode::Known(secrets) => secrets,
             Mode::Join(token) => fetch(&config.join, &token).await?,
             Mode::Create => {
                 let secret = ClusterSecret::random();
@@ -90,7 +87,7 @@ pub fn keep_secrets(config: &Config, secrets: Option<&ClusterSecrets>) -> Result
 }
 
 /// `is_member` says whether the node was started before.
-fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<Mode, Failure> {
+fn decide(config: &Config, secrets: Option<ClusterSecrets>, is_member: bool) -> Result<Mode, Failure> {
     let refuse = |reason: &str| Err(Failure::usage(reason));
     let joins = !config.join.is_empty() || config.bootstrap_expect > 1;
     match (secrets, &config.join_token, public_address(config)) {
@@ -98,9 +95,6 @@ fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<M
             "this node belongs to a secure cluster: start it without --insecure, or see docs/operate/security.md, \
              \"Turn security off\"",
         ),
-        (Some(Loaded { secrets: Err(refused), verbatim }), _, _) if verbatim.is_none() || !joins => {
-            Err(refused)
-        }
         (Some(secrets), _, _) => Ok(Mode::Known(secrets)),
         // The node would create a cluster of its own.
         (None, Some(_), _) if config.join.is_empty() => {
@@ -138,8 +132,8 @@ mod tests {
         JoinToken { authority_pin: [7; 32], token: "vdb_x".into() }
     }
 
-    fn secrets() -> Loaded {
-        Loaded { secrets: Ok(ClusterSecrets::parse(&"s".repeat(32)).expect("valid")), verbatim: None }
+    fn secrets() -> ClusterSecrets {
+        ClusterSecrets::parse(&"s".repeat(32)).expect("valid")
     }
 
     #[test]

@@ -70,7 +70,6 @@ codes! {
     ReadTimeout 503 "read_timeout" "The read did not finish within its timeout";
     Starting 503 "starting" "The node is starting or stopping";
     SourceUnavailable 503 "source_unavailable" "The source cannot confirm the read";
-    // Not 421, at which the Python client of release 0.3.0 gives up.
     Tiebreaker 503 "tiebreaker" "The node serves no keys";
     OutcomeUnknown 504 "outcome_unknown" "The outcome is unknown";
     OutOfSpace 507 "out_of_space" "The disk is nearly full";

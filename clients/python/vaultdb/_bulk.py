@@ -23,9 +23,9 @@ async def copy(nodes: Nodes, path: str, skip_leased: bool) -> int:
             raise _stopped(error, keys) from None
         keys += batch["keys"]
         leased += batch["leased"]
-        # The count is null after a compaction. Releases before 0.9.0 do not send it.
-        can_tell = can_tell and batch.get("missing") is not None
-        missing += batch.get("missing") or 0
+        # The count is null after a compaction.
+        can_tell = can_tell and batch["missing"] is not None
+        missing += batch["missing"] or 0
         # A move stops only while it has taken no key, because a later stop would leave the folder split. The batches may also have
         # taken none because their keys had leases, which is no reason to stop.
         has_found_keys_gone = leased == 0 or missing > 0

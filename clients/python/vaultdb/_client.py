@@ -6,14 +6,13 @@ import inspect
 import math
 import os
 import threading
-import warnings
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, Concatenate, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from ._calls import BaseClient, Calls
 from ._encoding import Duration, to_seconds
 from ._leases import TTL_SECONDS_DEFAULT, Renewed
-from ._locks import try_lock, wait_for_lock
+from ._locks import wait_for_lock
 from ._pages import Pages
 from ._runtime import Blocking, run_blocking
 from ._tenure import Lost
@@ -150,26 +149,10 @@ class Client(BaseClient):
         lease._bind(self._nodes, Lost, str(lease), to_seconds(ttl))
         return lease
 
-    @overload
-    def lock(self, name: str | bytes, ttl: None = None, *, holder: str = "") -> HeldLock: ...
-    @overload
-    def lock(self, name: str | bytes, ttl: Duration | None = None, *, holder: str = "", wait: Duration) -> HeldLock: ...
-    @overload
-    def lock(self, name: str | bytes, ttl: Duration, *, holder: str = "") -> HeldLock | None: ...
-
-    def lock(self, name: str | bytes, ttl: Duration | None = None, *, holder: str = "", wait: Duration | None = None) -> HeldLock | None:
-        """Waits for a lock, also through an outage. After `wait` seconds it raises `NotApplied` with the code "locked".
-
-        With a `ttl` but no `wait`, it returns None if the lock is still taken after a third of `timeout`.
-        """
+    def lock(self, name: str | bytes, ttl: Duration | None = None, *, holder: str = "", wait: Duration | None = None) -> HeldLock:
+        """Waits for a lock, also through an outage. After `wait` seconds it raises `NotApplied` with the code "locked"."""
         seconds = TTL_SECONDS_DEFAULT if ttl is None else to_seconds(ttl)
-        if ttl is not None and wait is None:
-            acquired = run_blocking(try_lock(self._nodes, name, seconds, holder))
-        else:
-            acquired = run_blocking(wait_for_lock(self._nodes, name, seconds, holder, math.inf if wait is None else to_seconds(wait)))
-        if acquired is None:
-            warnings.warn("the lock is taken, so lock() returns None: give `wait` to get an error", DeprecationWarning, stacklevel=2)
-            return None
+        acquired = run_blocking(wait_for_lock(self._nodes, name, seconds, holder, math.inf if wait is None else to_seconds(wait)))
         lock = HeldLock(*acquired)
         lock._bind(self._nodes, Lost, lock.lease, seconds, name)
         return lock

@@ -18,12 +18,6 @@ _WAITED_OUT = (None, "locked", "no_leader", "outcome_unknown", "overloaded", "ra
 _WITHDRAWAL_SECONDS_MAX = 1
 
 
-async def try_lock(nodes: Nodes, name: str | bytes, ttl: float, holder: str) -> Lock | None:
-    """Waits for as long as one attempt of any request may take."""
-    answer = await nodes.request_unless("locked", _request(name, ttl, holder))
-    return None if answer is None else _to_lock(answer)
-
-
 async def wait_unless_cancelled(nodes: Nodes, name: str | bytes, ttl: float, holder: str, wait: float) -> Lock:
     """Like `wait_for_lock`, but gives back a lock that is on its way when the caller's task is cancelled."""
     withdrawal = Withdrawal()

@@ -118,7 +118,7 @@ impl Nodes {
     async fn begin(&self, client: &Client) -> Result<Download, RequestError> {
         let mut failures = Vec::new();
         for Target { address, path, .. } in &self.targets {
-            match client.download_backup_as(self.format, address, path, self.targets.len() > 1).await {
+            match client.download_backup(self.format, address, path, self.targets.len() > 1).await {
                 Ok(download) => return Ok(download),
                 Err(failure) => failures.push(failure),
             }

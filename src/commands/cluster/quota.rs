@@ -86,7 +86,7 @@ impl QuotaArgs {
     }
 }
 
-/// Begins with the current usage of all quotas. Releases before 0.6.0 have none.
+/// Begins with the current usage of all quotas.
 pub async fn forecast(cluster: &Cluster) -> Forecast {
     let mut forecast = Forecast::default();
     for QuotaUsage { prefix, bytes, bytes_max, keys, keys_max } in

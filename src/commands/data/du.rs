@@ -45,7 +45,7 @@ impl DuArgs {
         let query = UsageQuery { prefix, separator, sort, limit, window, exact };
         let usage = cluster.usage(&query).await?;
         let mut text = describe(&usage, window);
-        // Releases before 0.6.0 have no quotas, and the sizes are of use without them.
+        // The sizes are of use without the quotas.
         let mut quotas = cluster.quotas().list().await.unwrap_or_default().quotas;
         quotas.retain(|quota| {
             quota.prefix.as_bytes().starts_with(&query.prefix)

@@ -1,8 +1,8 @@
 //! `vaultdb diff` and `vaultdb compact`.
 
 use clap::Args;
-use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions, Times, WithTimes};
-use vaultdb_kv::{unix_ms, KeyBounds, Revision};
+use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions, Times};
+use vaultdb_kv::{KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::key_diff::show_change;
@@ -81,28 +81,28 @@ impl DiffArgs {
 
     async fn in_history(&self, cluster: &Cluster, from: Moment, to: Option<Moment>) -> Result<(), Failure> {
         let diff = cluster.diff(self.prefix.or_all()?, from, to).await?;
-        let (revisions, times) = (diff.revisions(), print_choices(&diff, from, to, self.cluster.output)?);
+        let (revisions, times) = (diff.revisions(), print_choices(&diff, self.cluster.output)?);
         print_diff(diff, revisions, times, self.cluster.output, self.lines, |_| Ok(true)).await.map(drop)
     }
 }
 
-/// Tells which revisions the times among `from` and `to` have meant, and returns these times.
-pub fn print_choices(
-    diff: &Diff,
-    from: Moment,
-    to: Option<Moment>,
-    output: Output,
-) -> Result<Times, Failure> {
-    let (told, revisions) = (diff.times(), diff.revisions());
-    // Nodes of release 0.3.0 do not tell the times.
-    let time_ms = |moment: Moment| moment.unix_ms(told.now_ms.unwrap_or_else(unix_ms));
-    let times = Times { from_ms: time_ms(from), to_ms: to.and_then(time_ms), ..told };
+/// Tells which revisions the times of a diff have meant, and returns these times.
+pub fn print_choices(diff: &Diff, output: Output) -> Result<Times, Failure> {
+    let (times, revisions) = (diff.times(), diff.revisions());
     for (time_ms, revision) in [(times.from_ms, revisions.from), (times.to_ms, revisions.to)] {
         if let (Some(time_ms), Output::Text) = (time_ms, output) {
             print(describe_choice(time_ms, revision))?;
         }
     }
     Ok(times)
+}
+
+#[derive(serde::Serialize)]
+struct DiffHead {
+    #[serde(flatten)]
+    revisions: Revisions,
+    #[serde(flatten)]
+    times: Times,
 }
 
 /// Returns the number of keys.
@@ -116,8 +116,8 @@ pub async fn print_diff(
 ) -> Result<u64, Failure> {
     let Revisions { from, to } = revisions;
     if output == Output::Json {
-        let head = to_json(&WithTimes { answer: revisions, times });
-        print(format!("{},\"changes\":[", head.trim_end_matches('}')))?;
+        let page = to_json(&DiffHead { revisions, times });
+        print(format!("{},\"changes\":[", page.trim_end_matches('}')))?;
     }
     let (mut count, mut separator) = (0, "");
     'pages: while let Some(changes) = diff.next_page().await? {

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use clap::Args;
-use vaultdb_client::{AuthoredHistory, AuthoredVersion, Cluster, KeyVersion};
+use vaultdb_client::{Cluster, KeyHistory, KeyVersion};
 use vaultdb_kv::{Key, Revision};
 
 use crate::commands::client_args::ClusterArgs;
@@ -66,7 +66,6 @@ impl HistoryArgs {
                 previous => break previous.is_some(),
             }
         };
-        let version = version.version;
         let is_first = version.state.is_some_and(|state| state.version == 1);
         match self.cluster.output {
             Output::Json => print(format!("],\"more\":{has_more},\"oldest_revision\":{oldest}}}\n"))?,
@@ -83,8 +82,8 @@ impl HistoryArgs {
 
     fn describe(
         &self,
-        AuthoredVersion { version: KeyVersion { revision, time_ms, state }, author }: &AuthoredVersion,
-        previous: Option<&AuthoredVersion>,
+        KeyVersion { revision, time_ms, state, author }: &KeyVersion,
+        previous: Option<&KeyVersion>,
     ) -> String {
         // Scripts read the columns by their positions.
         let head =
@@ -92,7 +91,7 @@ impl HistoryArgs {
         match state {
             None => format!("{head}  delete\n"),
             Some(state) if self.lines => {
-                let old = previous.and_then(|previous| Some(&previous.version.state.as_ref()?.value[..]));
+                let old = previous.and_then(|previous| Some(&previous.state.as_ref()?.value[..]));
                 format!("{head}  set\n{}", show_lines(old, &state.value))
             }
             Some(state) => format!("{head}  set {}\n", show_value(&state.value)),
@@ -111,24 +110,23 @@ struct Versions<'a> {
     cluster: &'a Cluster,
     key: &'a Key,
     page_versions: usize,
-    page: AuthoredHistory,
+    page: KeyHistory,
     last: Option<Revision>,
 }
 
 impl<'a> Versions<'a> {
     async fn begin(cluster: &'a Cluster, args: &'a HistoryArgs) -> Result<Self, Failure> {
         let page_versions = args.limit.get().saturating_add(1).min(PAGE_VERSIONS_MAX);
-        let page = cluster.history_with_authors(args.key.as_bytes(), args.before, page_versions).await?;
+        let page = cluster.history(args.key.as_bytes(), args.before, page_versions).await?;
         Ok(Self { cluster, key: &args.key, page_versions, page, last: None })
     }
 
-    async fn next(&mut self) -> Result<Option<AuthoredVersion>, Failure> {
+    async fn next(&mut self) -> Result<Option<KeyVersion>, Failure> {
         if self.page.versions.is_empty() && self.page.next.is_some() {
-            self.page =
-                self.cluster.history_with_authors(self.key.as_bytes(), self.last, self.page_versions).await?;
+            self.page = self.cluster.history(self.key.as_bytes(), self.last, self.page_versions).await?;
         }
         let version = (!self.page.versions.is_empty()).then(|| self.page.versions.remove(0));
-        self.last = version.as_ref().map(|found| found.version.revision);
+        self.last = version.as_ref().map(|found| found.revision);
         Ok(version)
     }
 }

@@ -35,7 +35,7 @@ pub struct TxnArgs {
 impl TxnArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let txn = self.read().map_err(|error| self.unreadable(&error))?;
-        print(to_json(&cluster.transact(&txn).await?) + "\n")
+        print(to_json(&cluster.txn(&txn).await?) + "\n")
     }
 
     fn unreadable(&self, error: &io::Error) -> Failure {

@@ -8,8 +8,7 @@ use std::path::Path;
 
 use clap::Args;
 use vaultdb_client::{
-    Cluster, Diff, KeyDiff, Moment, Revisions, Status, Times, Undo, UndoPart, UndoReport, WithTimes,
-    WriteError,
+    Cluster, Diff, KeyDiff, Moment, Revisions, Status, Times, Undo, UndoPart, UndoReport, WriteError,
 };
 use vaultdb_kv::limits::TXN_LIST_MAX;
 use vaultdb_kv::{unix_ms, Key, KeyBounds, Revision};
@@ -308,7 +307,7 @@ impl UndoArgs {
         if let Some(node_ms) = diff.times().now_ms.filter(|_| has_time) {
             check_clocks(node_ms, began_ms..=unix_ms()).map_err(Failure::Other)?;
         }
-        print_choices(diff, first, last, self.cluster.output)
+        print_choices(diff, self.cluster.output)
     }
 
     /// Adds up the reports of all requests in `total`. The inner error is that of a request, and the outer one that of the output.
@@ -352,7 +351,7 @@ impl UndoArgs {
             print(format!("left alone: {} with a lease\n", count_keys(total.leased)))?;
         }
         let revert = total.revert.map(|revert| self.command(revert)).transpose()?;
-        self.cluster.output.print(&summary(total, revert), &WithTimes { answer: total, times })
+        self.cluster.output.print(&summary(total, revert), &UndoReport { times, ..total.clone() })
     }
 
     /// The flags that choose the keys of this undo.

@@ -129,7 +129,7 @@ impl SavedUndo<'_> {
         let answer = self.cluster.txn(&txn).await?;
         let state = |result| match result {
             OpResult::Get { mut items, .. } => items.pop().map(|entry| entry.found),
-            OpResult::Delete { .. } | OpResult::Txn { .. } | OpResult::Set {} => None,
+            _ => None,
         };
         Ok(match answer.succeeded {
             true => Attempt::Applied(answer.revision),

@@ -49,7 +49,7 @@ fn a_new_cluster_refuses_a_line_that_is_not_random() {
 #[test]
 fn a_cluster_that_runs_on_a_comment_keeps_running_until_it_is_replaced() {
     let file = format!("{COMMENT}\n{CLUSTER_SECRET}\n");
-    let mut cluster = prepare(2, CLUSTER_SECRET);
+    let mut cluster = prepare(1, CLUSTER_SECRET);
     cluster.start_node(0, None);
     cluster.wait_members(&["node0".into()], EXIT_LIMIT);
     cluster.must_put(0, "k", "v");
@@ -64,22 +64,15 @@ fn a_cluster_that_runs_on_a_comment_keeps_running_until_it_is_replaced() {
     let reason = cluster.nodes[0].wait_component("security", "degraded");
     assert!(reason.contains("it is a comment") && reason.contains("docs/operate/security.md"), "{reason}");
     assert!(!reason.contains("our cluster"), "{reason}");
-    // A node with an empty directory and the same file can still join.
-    cluster.start_node(1, Some(&cluster.join_flag(0)));
-    cluster.wait_formed();
-    assert_eq!(status_for_admin_of(&cluster, 1, COMMENT), 200);
+    assert_eq!(status_for_admin_of(&cluster, 0, COMMENT), 200);
 
     for step in [format!("{CLUSTER_SECRET}\n{COMMENT}\n"), CLUSTER_SECRET.to_owned()] {
         fs::write(cluster.dir().join("secret"), step).unwrap();
-        for node in 0..2 {
-            cluster.terminate(node);
-            cluster.restart(node);
-            cluster.wait_formed();
-        }
+        cluster.terminate(0);
+        cluster.restart(0);
+        cluster.wait_formed();
     }
-    for node in 0..2 {
-        assert_eq!(status_for_admin_of(&cluster, node, COMMENT), 401);
-        assert_eq!(cluster.status(node).component("security").0, "healthy");
-    }
-    assert_eq!(cluster.must_get(1, "k").as_deref(), Some("v"));
+    assert_eq!(status_for_admin_of(&cluster, 0, COMMENT), 401);
+    assert_eq!(cluster.status(0).component("security").0, "healthy");
+    assert_eq!(cluster.must_get(0, "k").as_deref(), Some("v"));
 }

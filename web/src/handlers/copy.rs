@@ -3,7 +3,7 @@
 use actix_web::dev::Payload;
 use percent_encoding::percent_encode;
 use vaultdb_actors::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
-use vaultdb_client::{CopyReport, CopyResponse};
+use vaultdb_client::CopyReport;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, KeySet, Need};
 
@@ -64,8 +64,8 @@ pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> R
     let rest = CopyOrder { after: next.or(order.after), id, ..order };
     let next = (!complete)
         .then(|| format!("{}?revision={began_at}&{}", call.route.pattern(), to_query(kind, &rest)));
-    let report = CopyReport { complete, keys, leased, revision, next };
-    Ok(Reply::json(&CopyResponse { report, missing }).at(revision))
+    let report = CopyReport { complete, keys, leased, revision, next, missing };
+    Ok(Reply::json(&report).at(revision))
 }
 
 /// Returns the name of the parameter that has the source, and the source and the target.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
 use vaultdb_actors::{transact, History, ReadAnswer, TxnOptions};
-use vaultdb_client::{Compacted, KeyDiff, ValueDiff, WithTimes};
+use vaultdb_client::{Compacted, KeyDiff, Times, ValueDiff};
 use vaultdb_kv::transaction::{Get, Operation};
 use vaultdb_kv::{Difference, Freshness, Key, KeySet, Need, ReadError, Refusal, Revision, TxnError};
 
@@ -28,6 +28,8 @@ struct DiffView {
     to: Revision,
     changes: Vec<ChangeView>,
     next: Option<String>,
+    #[serde(flatten)]
+    times: Times,
 }
 
 #[derive(Serialize)]
@@ -76,8 +78,8 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
         let lines = if with_lines { "&lines=true" } else { "" };
         format!("/v1/diff?{}&limit={limit}&consistency={consistency}{lines}", range.continuation(revisions))
     });
-    let page = DiffView { from: revisions.from, to: revisions.to, changes, next };
-    Ok(Reply::json(&WithTimes { answer: page, times }).at(revisions.to).of_read(consistency))
+    let page = DiffView { from: revisions.from, to: revisions.to, changes, next, times };
+    Ok(Reply::json(&page).at(revisions.to).of_read(consistency))
 }
 
 fn describe(differences: Vec<Difference>, with_lines: bool) -> Vec<ChangeView> {

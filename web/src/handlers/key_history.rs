@@ -2,7 +2,7 @@
 
 use percent_encoding::{percent_encode, NON_ALPHANUMERIC};
 use vaultdb_actors::{History, ReadFailure};
-use vaultdb_client::{AuthoredHistory, AuthoredVersion, KeyVersion};
+use vaultdb_client::{KeyHistory, KeyVersion};
 use vaultdb_kv::{KeyEvent, Need, Revision};
 
 use crate::problem::Problem;
@@ -29,12 +29,9 @@ pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply
     let ((span, versions, has_more), consistency) = call.read_history(worker, &params, read).await?;
     let next = versions.last().filter(|_| has_more).map(|last| {
         let key = percent_encode(key.as_bytes(), NON_ALPHANUMERIC);
-        format!(
-            "/v1/history?key={key}&before={}&limit={limit}&consistency={consistency}",
-            last.version.revision
-        )
+        format!("/v1/history?key={key}&before={}&limit={limit}&consistency={consistency}", last.revision)
     });
-    let page = AuthoredHistory { versions, next, oldest_revision: span.oldest.max(1) };
+    let page = KeyHistory { versions, next, oldest_revision: span.oldest.max(1) };
     Ok(Reply::json(&page).at(span.current).of_read(consistency))
 }
 
@@ -49,8 +46,12 @@ pub(super) fn find_limit(query: Option<&str>) -> Result<usize, Problem> {
 fn describe(
     history: &History<'_>,
     KeyEvent { revision, time_ms, after, .. }: KeyEvent,
-) -> Result<AuthoredVersion, ReadFailure> {
-    let version =
-        KeyVersion { revision, time_ms: (time_ms > 0).then_some(time_ms), state: after.map(Into::into) };
-    Ok(AuthoredVersion { version, author: history.author(revision)?.map(|name| name.as_str().to_owned()) })
+) -> Result<KeyVersion, ReadFailure> {
+    let author = history.author(revision)?.map(|name| name.as_str().to_owned());
+    Ok(KeyVersion {
+        revision,
+        time_ms: (time_ms > 0).then_some(time_ms),
+        state: after.map(Into::into),
+        author,
+    })
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use actix_web::dev::Payload;
 use vaultdb_actors::{leases, transact, Transacted, TxnOptions};
-use vaultdb_client::{Counted, DeletedKeys, Entry, OpReport, TxnReport};
+use vaultdb_client::{Counted, DeletedKeys, Entry, OpResult, TxnResponse};
 use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::transaction::{Attach, Compare, Found, OpAnswer, Operation, Txn};
 use vaultdb_kv::{
@@ -119,26 +119,26 @@ fn written_name(operation: &Operation) -> Option<String> {
 fn reply(Transacted { revision, answer, reservation: _reservation }: Transacted, kind: TxnKind) -> Reply {
     let results = results(answer.results);
     let reply = match (kind, &results[..]) {
-        (TxnKind::DeletePrefix, &[OpReport::Delete { deleted }]) => {
+        (TxnKind::DeletePrefix, &[OpResult::Delete { deleted }]) => {
             Reply::json(&DeletedKeys { deleted, revision })
         }
-        (TxnKind::Increment, &[OpReport::Incr { value }]) => Reply::json(&Counted { value, revision }),
-        _ => Reply::json(&TxnReport { succeeded: answer.succeeded, revision, results }),
+        (TxnKind::Increment, &[OpResult::Incr { value }]) => Reply::json(&Counted { value, revision }),
+        _ => Reply::json(&TxnResponse { succeeded: answer.succeeded, revision, results }),
     };
     reply.at(revision)
 }
 
-fn results(answers: Vec<(Revision, OpAnswer)>) -> Vec<OpReport> {
+fn results(answers: Vec<(Revision, OpAnswer)>) -> Vec<OpResult> {
     let convert = |(_, answer)| match answer {
-        OpAnswer::Set { .. } => OpReport::Set {},
-        OpAnswer::Deleted { count, .. } => OpReport::Delete { deleted: count },
+        OpAnswer::Set { .. } => OpResult::Set {},
+        OpAnswer::Deleted { count, .. } => OpResult::Delete { deleted: count },
         OpAnswer::Found(Found { items, count, .. }) => {
             let items = items.into_iter().map(|(key, found)| Entry { key: key.into(), found: found.into() });
-            OpReport::Get { items: items.collect(), count }
+            OpResult::Get { items: items.collect(), count }
         }
-        OpAnswer::Incremented { value } => OpReport::Incr { value },
+        OpAnswer::Incremented { value } => OpResult::Incr { value },
         OpAnswer::Txn(nested) => {
-            OpReport::Txn { succeeded: nested.succeeded, results: results(nested.results) }
+            OpResult::Txn { succeeded: nested.succeeded, results: results(nested.results) }
         }
     };
     answers.into_iter().map(convert).collect()

@@ -7,7 +7,7 @@ use std::time::Instant;
 use actix_web::dev::Payload;
 use percent_encoding::percent_encode;
 use vaultdb_actors::{read_history, History, Undo, UndoCursor, UndoOutcome, UndoneBatch};
-use vaultdb_client::{Moment, PartError, Revisions, Times, UndoPart, UndoReport, WithTimes};
+use vaultdb_client::{Moment, PartError, Revisions, UndoPart, UndoReport};
 use vaultdb_edge::Permit;
 use vaultdb_kv::bulk::Pass;
 use vaultdb_kv::{Consistency, Key, Need, Revision};
@@ -54,9 +54,9 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
             format!("is revision {to}, but must not be after from, which is {from}"),
         ));
     }
-    let report = UndoReport { from, to, ..UndoReport::default() };
+    let report = UndoReport { from, to, times, ..UndoReport::default() };
     let undo = Undo::new(range.all_keys().bounds(), from, to, cursor, skips_leased);
-    Request { worker, call, permit, deadline, undo, report, reached: from }.run(range, times).await
+    Request { worker, call, permit, deadline, undo, report, reached: from }.run(range).await
 }
 
 struct Request<'a> {
@@ -71,7 +71,7 @@ struct Request<'a> {
 }
 
 impl Request<'_> {
-    async fn run(mut self, range: HistoryParams, times: Times) -> Result<Reply, Problem> {
+    async fn run(mut self, range: HistoryParams) -> Result<Reply, Problem> {
         let is_continuation = range.after.is_some() || self.undo.cursor().pass != Pass::All;
         let result = self.apply_batches().await;
         let next = next_path(range, &self.report, &self.undo);
@@ -95,7 +95,7 @@ impl Request<'_> {
         };
         report.revert = before_batches.map(|to| Revisions { from: self.reached, to });
         report.next = (!report.complete).then_some(next);
-        Ok(Reply::json(&WithTimes { answer: report, times }).at(self.reached))
+        Ok(Reply::json(&report).at(self.reached))
     }
 
     async fn apply_batches(&mut self) -> Result<(), Problem> {

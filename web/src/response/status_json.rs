@@ -1,6 +1,4 @@
 //! The JSON of a node's status, members and settings. The server writes these types, and the commands read them.
-//!
-//! The commands also work with older nodes. So a field that some release omits has a default, or is not read.
 
 use serde::{Deserialize, Serialize};
 use vaultdb_actors::follow::FollowStatus;
@@ -24,9 +22,7 @@ pub struct StatusView {
     /// This is `null` with `-inmem`.
     #[serde(skip_deserializing)]
     disk: Option<DiskView>,
-    #[serde(default)]
     pub zones: Vec<ZoneView>,
-    #[serde(default)]
     pub follow: FollowStatus,
     pub backup: Option<BackupView>,
     /// The settings that do not have their default.
@@ -87,7 +83,6 @@ pub struct NodeView {
 pub struct ClusterView {
     id: String,
     /// It is 0 before the node has joined a cluster, and until a new cluster has a version.
-    #[serde(default)]
     version: u32,
     pub leader: Option<String>,
     pub term: u64,
@@ -174,7 +169,6 @@ impl RaftView {
 #[derive(Serialize, Deserialize)]
 pub struct StoreView {
     pub revision: Revision,
-    #[serde(default)]
     oldest_revision: Revision,
     pub keys_estimate: u64,
     pub disk_bytes: u64,
