@@ -33,7 +33,7 @@ pub enum Write {
     Delete { key: Key },
     /// Runs a transaction, which has comparisons instead of conditions.
     Txn(#[serde(deserialize_with = "decode_txn")] Arc<Txn>),
-    /// Grants a lease. This and `SetLeased` need the same cluster version as `Txn`.
+    /// Grants a lease.
     GrantLease(LeaseTerms),
     /// Sets keys and attaches them to a lease. A new lease is granted only if the conditions hold. It is implicit from the cluster version
     /// [`IMPLICIT_LEASES`](crate::version::IMPLICIT_LEASES) on.

@@ -26,6 +26,8 @@ pub(crate) fn secret_lines<'t>(text: &'t str, in_use: &'t str) -> Result<Vec<&'t
         let same = in_use().find(|known| *known == written);
         if let Some(known) = same.or_else(|| in_use().find(|known| trim(known) == line)) {
             secrets.push(known);
+        } else if line.contains('\0') {
+            return invalid(format!("line {number} is not UTF-8: save the same secret with this encoding"));
         } else if line.is_empty() || is_comment(line) {
             continue;
         } else if line.len() < CLUSTER_SECRET_BYTES_MIN {
@@ -52,13 +54,17 @@ fn is_comment(line: &str) -> bool {
 
 /// Why a line is plainly not random. This finds mistakes; it does not measure strength.
 pub(crate) fn flaw(line: &str) -> Option<&'static str> {
+    // Only a secret that is in use can have the mark. A new node would read its file differently.
+    if line.starts_with('\u{feff}') {
+        return Some("it begins with a byte order mark");
+    }
     let line = trim(line);
     let bytes = line.as_bytes();
     let repeats_after = |period| bytes.iter().zip(bytes.iter().skip(period)).all(|(a, b)| a == b);
     if is_comment(line) {
         Some("it is a comment")
-    } else if line.contains(|c: char| c.is_whitespace() || c == '\0') {
-        Some("it has spaces or NUL characters")
+    } else if line.contains(char::is_whitespace) {
+        Some("it has spaces")
     } else if line.chars().collect::<HashSet<_>>().len() < DIFFERENT_CHARS_MIN
         || (1..=REPEATED_BYTES_MAX).any(repeats_after)
     {
@@ -80,6 +86,14 @@ fn is_words(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_that_a_new_node_would_read_differently_is_reported() {
+        let secret = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
+        assert_eq!(flaw(&format!("\u{feff}{secret}")), Some("it begins with a byte order mark"));
+        let utf16 = String::from_iter(secret.chars().flat_map(|c| [c, '\0']));
+        assert!(secret_lines(&utf16, secret).is_err_and(|error| error.to_string().contains("UTF-8")));
+    }
 
     const SECRET: &str = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
     const COMMENT: &str = "# The secret of our cluster, do not share";

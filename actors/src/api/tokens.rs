@@ -289,7 +289,7 @@ pub(super) fn require_security(state: &NodeState, feature: &str) -> Result<(), W
 /// Checks the cluster version for a feature above [`version::PEER_MIN`]. It waits until a leader has set at least that one.
 ///
 /// # Errors
-/// If the cluster has none by the deadline, or cannot have the feature.
+/// If the cluster has not reached that version by the deadline, or cannot have the feature.
 pub(super) async fn require_version(
     state: &NodeState,
     (feature, needed): (&str, u32),

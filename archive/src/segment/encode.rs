@@ -20,7 +20,7 @@ pub struct SegmentEncoder {
 }
 
 impl SegmentEncoder {
-    /// Begins the changes after a revision. That has no mark once it is compacted.
+    /// Begins the changes after a revision. `mark` is `None` if that revision is compacted.
     pub fn begin(cluster_id: &str, after: Revision, mark: Option<u64>) -> Self {
         let output = vec![magic(mark.map_or(UNMARKED_VERSION, |_| VERSION)).into()];
         let mut encoder = Self { entries: Vec::new(), output, checksum: 0, revision: after, framed_bytes: 0 };

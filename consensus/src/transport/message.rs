@@ -166,7 +166,7 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// This is the lowest rank.
+    /// Every voter accepts an offer with this rank, which is the lowest.
     pub const ANY_RANK: Rank = Rank::Tiebreaker;
 }
 
@@ -252,9 +252,10 @@ pub enum Request {
     CanReplace,
     GetAlarms,
     GetReport(String),
+    /// This request is refused. It stays because the position of a variant is its code.
     CheckCertificates,
-    /// This call replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those and `CheckCertificates` are
-    /// refused, and stay only because the position of a variant is its code.
+    /// This call replaces `Announce`, `ExchangeSites`, `GetAbility`, `GetAlarms` and `GetIp`. Those are refused, and stay only because the
+    /// position of a variant is its code.
     ExchangeStatus(Box<PeerStatus>),
     /// Asks a voter for its disk space. With an index, it first applies the log up to there, and measures its disk anew.
     GetSpace {

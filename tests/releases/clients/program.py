@@ -140,8 +140,8 @@ async def async_keys(db: AsyncClient) -> None:
     assert [change.revision async for change in db.log(prefix="app/", by=versions[0].author, since="10m")] == [second, first]
 
     assert await db.copy(source="app/", target="copy/", prefix=True, overwrite=True) == 1
-    assert await db.move(source="copy/", target="moved/", prefix=True, overwrite=True) == 1
-    assert await db.delete_prefix(prefix="moved/") == 1
+    assert await db.move(source="copy/", target="renamed/", prefix=True, overwrite=True) == 1
+    assert await db.delete_prefix(prefix="renamed/") == 1
     assert await db.delete(key="app/a", if_revision=second)
     assert (await db.undo(prefix="app/", to=first)).restored == 1
     assert await db.incr(key="counter", by=5, ttl=TTL_SECONDS) == 5
