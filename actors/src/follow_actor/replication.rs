@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use tokio::time::sleep;
 use vaultdb_kv::follow::{FollowOutcome, FollowStep, Phase};
-use vaultdb_kv::{Backoff, Consistency, WriteError};
+use vaultdb_kv::{Backoff, Consistency, Revision, WriteError};
 
 use super::connection::{check_not_behind, Connection};
 use super::copy::Copy;
@@ -21,9 +21,18 @@ use super::{leases, lineage, stream};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// One lost connection is no problem: members of the source restart.
 const UNREPORTED_FAILURES_MAX: u32 = 1;
+/// After this many refusals for lack of space, which take about ten seconds, a new copy skips what the source has deleted meanwhile.
+const SPACE_REFUSALS_MAX: u32 = 10;
 
 pub(super) async fn replicate(session: Session<'_>) -> Infallible {
-    let mut replication = Replication { session, turn: Cell::new(0), needs_new_copy: false, oversized: None };
+    let mut replication = Replication {
+        session,
+        turn: Cell::new(0),
+        needs_new_copy: false,
+        oversized: None,
+        lacks_space: false,
+        copied_for_space: 0,
+    };
     loop {
         let Err(failure) = replication.attempt().await;
         let failures = replication.session.failures.get();
@@ -42,6 +51,10 @@ struct Replication<'a> {
     needs_new_copy: bool,
     /// No copy can succeed while this key is beyond the limits.
     oversized: Option<Bytes>,
+    /// The last attempts were refused for lack of space.
+    lacks_space: bool,
+    /// The revision of the source at which that has last begun a copy. Another one at the same revision would not fit either.
+    copied_for_space: Revision,
 }
 
 impl Replication<'_> {
@@ -56,6 +69,10 @@ impl Replication<'_> {
             return Err(Failure::Incompatible(reason));
         }
         check_not_behind(head, state.staging().map_or(position, |staging| staging.revision))?;
+        if self.lacks_space && head.revision > self.copied_for_space {
+            self.copied_for_space = head.revision;
+            self.needs_new_copy = true;
+        }
         self.check_oversized(&connection).await?;
         if self.needs_new_copy && state.check_readable().is_ok() {
             lineage::check(&self.session, &connection, position).await?;
@@ -97,6 +114,8 @@ impl Replication<'_> {
     async fn react(&mut self, failure: Failure) -> Result<(), Failure> {
         let (session, reason) = (&self.session, failure.to_string());
         let is_repeated = session.failures.get() > UNREPORTED_FAILURES_MAX;
+        let is_out_of_space = matches!(failure, Failure::Write(WriteError::OutOfSpace(_)));
+        self.lacks_space = is_out_of_space && session.failures.get() >= SPACE_REFUSALS_MAX;
         let is_problem = match failure {
             Failure::Incompatible(_) => return session.propose(FollowStep::halt(&reason)).await,
             Failure::Gap(_) => {

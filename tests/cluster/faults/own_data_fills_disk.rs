@@ -198,6 +198,23 @@ fn a_standby_with_less_space_than_its_full_source_gets_the_deletes() {
     standby.assert_running();
 }
 
+#[test]
+fn a_standby_skips_deleted_values_for_which_it_never_had_space() {
+    let _turn = Turn::alone();
+    let etcd_addr = format!("127.0.0.1:{}", crate::support::ports::free());
+    let Some(source) = Nodes::start_with(&[DISK_MIB], &[("VAULTDB_ETCD_ADDR", &etcd_addr)]) else { return };
+    let Some(mut standby) = Nodes::start(&[DISK_MIB]) else { return };
+    output_of(&standby.cluster, &format!("follow start --from http://{etcd_addr}"));
+    source.write(1, 0);
+    standby.check(0, 0, 0);
+    standby.disks[0].leave(48 * MIB);
+    assert!((0..200).all(|number| source.put(&format!("large/{number}"), number)));
+    source.delete("large/");
+    assert!(source.put("even/0", 1));
+    standby.check(0, 0, 1);
+    standby.assert_running();
+}
+
 fn delete_all_and_check_follower(nodes: &mut Nodes) {
     nodes.delete("odd/");
     nodes.delete("even/");
