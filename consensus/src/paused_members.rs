@@ -4,24 +4,27 @@
 //! a quiet cluster purges none.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
 use vaultdb_kv::disk::snapshot_cost;
-use vaultdb_kv::{version, NodeId};
+use vaultdb_kv::{unix_ms, version, Command, NodeId};
 
 use crate::context::Context;
+use crate::log_entry::SharedCommand;
 use crate::raft::type_config::{index_of, TypeConfig};
 use crate::snapshot::transfers::Transfers;
 use crate::tasks::spawn_blocking;
 use crate::transport::message::{Request, Response};
+use crate::write::propose::Proposer;
 
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 const RESPONSE_MS_MAX: u64 = 2_000;
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Asks the members that lag whenever this node leads. It runs for as long as consensus does.
-pub async fn help_paused_members(context: Arc<Context>, transfers: Arc<Transfers>) {
+pub async fn help_paused_members(context: Arc<Context>, proposer: Arc<Proposer>, transfers: Arc<Transfers>) {
     loop {
         context.tick(ASK_INTERVAL).await;
         let may_ask = context.is_leader() && context.store.cluster_version() >= version::SNAPSHOT_QUESTIONS;
@@ -34,7 +37,7 @@ pub async fn help_paused_members(context: Arc<Context>, transfers: Arc<Transfers
                 context.call_peer(id, Request::WantsSnapshot { bytes }, RESPONSE_MS_MAX).await,
                 Some(Response::Done)
             ) {
-                replace_log(&context).await;
+                replace_log(&context, &proposer).await;
                 break;
             }
         }
@@ -50,7 +53,10 @@ fn lagging(context: &Context) -> Vec<NodeId> {
 }
 
 /// Takes a snapshot of the current state, and purges all entries that it contains. After a failure, the member is asked again.
-async fn replace_log(context: &Context) {
+async fn replace_log(context: &Context, proposer: &Proposer) {
+    // A member gives up its state only for a snapshot beyond its log. It may have queued all entries, but it refuses this one.
+    let entry = SharedCommand::new(Arc::new(Command::NoteTime { unix_ms: unix_ms() }));
+    proposer.propose(std::iter::once(entry), Instant::now() + PROPOSE_TIMEOUT).await;
     let applied = *context.applied.borrow();
     // The files of an earlier snapshot may still have the deleted data.
     context.store.release_snapshot();

@@ -249,7 +249,10 @@ fn spawn_tasks(running: &Running, ledger: Arc<SpaceLedger>, options: RaftOptions
         context,
         compact_log(context.clone(), log.clone(), running.transfers.clone(), options),
     );
-    spawn_until_stopped(context, help_paused_members(context.clone(), running.transfers.clone()));
+    spawn_until_stopped(
+        context,
+        help_paused_members(context.clone(), running.proposer.clone(), running.transfers.clone()),
+    );
     spawn_until_stopped(context, running.addresses.clone().run());
     let addresses = running.addresses.clone();
     spawn_until_stopped(context, spread_gossip(context.clone(), move || addresses.is_searching()));
