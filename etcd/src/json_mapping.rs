@@ -47,7 +47,7 @@ fn token_bytes(text: &[u8]) -> usize {
 fn whole_number(token: &[u8]) -> Option<i64> {
     let is_float = matches!(token[0], b'-' | b'0'..=b'9') && token.iter().any(|byte| b".eE".contains(byte));
     let number: f64 = str::from_utf8(token).ok().filter(|_| is_float)?.parse().ok()?;
-    (number.fract() == 0.0 && number.abs() <= EXACT_MAX).then_some(number as i64)
+    (number.fract() == 0.0 && number.abs() < EXACT_MAX).then_some(number as i64)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use vaultdb_kv::{Consistency, KeyEvent, ReadError, Refusal, Revision};
 
 use crate::handle::WorkerHandle;
 use crate::replica::Replica;
-use crate::store::blocking::{reserve, scan_history};
+use crate::store::blocking::scan_history;
 use crate::watchers::{read_deadline, WatchEvents, WatchRequest, WatchStats, WatcherId, Watchers};
 
 /// Begins a watch. The caller checks that its client may read the keys, and drops the watch when the node stops.
@@ -47,17 +47,12 @@ pub fn watch_stats(worker: &WorkerHandle) -> WatchStats {
     worker.watchers.totals.stats()
 }
 
-/// Waits for the memory of a message with a whole revision. Returns `None` if it would take more than half of that for responses.
-pub async fn reserve_message(
-    worker: &WorkerHandle,
-    bytes: u64,
-    deadline: Instant,
-) -> Result<Option<OwnedSemaphorePermit>, ReadError> {
+/// Reserves the memory of a message with a whole revision. A watcher that stops reading keeps it, so half of the memory for responses
+/// must stay free.
+pub fn reserve_message(worker: &WorkerHandle, bytes: u64) -> Option<OwnedSemaphorePermit> {
     let state = worker.state();
-    match usize::try_from(bytes).ok().filter(|bytes| *bytes <= state.options.shares.answer_bytes / 2) {
-        Some(bytes) => reserve(&state.answer_bytes, bytes, deadline).await.map(Some),
-        None => Ok(None),
-    }
+    let spare_bytes = state.answer_bytes.available().saturating_sub(state.options.shares.answer_bytes / 2);
+    state.answer_bytes.try_acquire(u32::try_from(bytes).ok().filter(|bytes| *bytes as usize <= spare_bytes)?)
 }
 
 /// A position in the history. It holds no events, so it may be read as slowly as the history is kept.

@@ -4,8 +4,6 @@
 //! Invariant: after the first part, any error ends the whole stream. The client then drops what it has, and resumes before the
 //! revision.
 
-use std::time::{Duration, Instant};
-
 use tokio::sync::OwnedSemaphorePermit;
 use vaultdb_actors::{reserve_message, Watch};
 use vaultdb_kv::{ReadError, Refusal, Revision};
@@ -15,9 +13,6 @@ use crate::call::Call;
 use crate::error::Error;
 use crate::outbox::Unsent;
 use crate::wire::Wire;
-
-/// Watchers of the same revision take turns, and each keeps its memory until its client has read the message.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct LargeRevision {
     /// The message for the revision. Between two parts, it holds no events.
@@ -56,8 +51,7 @@ impl LargeRevision {
         let mut reservation = None;
         if wire == Wire::Json && !notice.format.in_fragments {
             let bytes = events_bytes + ENVELOPE_BYTES as u64;
-            let reserved = reserve_message(&call.worker.node, bytes, Instant::now() + MEMORY_WAIT_MAX).await;
-            reservation = reserved.map_err(Error::of_later_part)?;
+            reservation = reserve_message(&call.worker.node, bytes);
             notice.format.in_fragments = reservation.is_none();
             out.reserve_exact(reservation.as_ref().map_or(0, OwnedSemaphorePermit::num_permits));
         }
