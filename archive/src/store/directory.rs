@@ -56,6 +56,14 @@ pub(super) fn objects(cluster: &Path, folder: Folder, from: Revision) -> io::Res
     })
 }
 
+/// Removes the temporary files of one object.
+pub(super) fn remove_unfinished(object: &Path) -> io::Result<()> {
+    let temporary = format!("{}#", object.file_name().unwrap_or_default().to_string_lossy());
+    let remove =
+        |name: &str, path: &Path| name.starts_with(&temporary).then(|| fs::remove_file(path)).transpose();
+    list(object.parent().unwrap_or(object), remove).map(drop)
+}
+
 /// Removes what killed writers have left in a folder of a cluster: files with the name of an object, `#` and a number.
 pub(super) fn remove_abandoned(cluster: &Path, folder: Folder) -> io::Result<()> {
     let remove = |name: &str, path: &Path| {
@@ -73,6 +81,16 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
+
+    #[test]
+    fn an_interrupted_object_leaves_only_the_files_of_others() {
+        let folder = tempfile::tempdir().expect("a directory");
+        for name in ["a", "a#1", "ab#1"] {
+            File::create(folder.path().join(name)).expect("create");
+        }
+        remove_unfinished(&folder.path().join("a")).expect("remove");
+        assert_eq!(["a", "a#1", "ab#1"].map(|name| folder.path().join(name).exists()), [true, false, true]);
+    }
 
     #[test]
     fn only_old_unfinished_objects_are_removed() {

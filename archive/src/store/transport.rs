@@ -75,6 +75,7 @@ impl HttpService for Sender {
         add_checksum(&mut request).await?;
         self.authorize(&mut request).await.map_err(|error| final_error(cause(&*error)))?;
         let is_listing = has_parameter(&request, "list-type=2");
+        let is_upload = request.method() == Method::PUT;
         // A node begins a small request again by itself. An upload in parts would lose all earlier parts.
         let is_part = has_parameter(&request, "uploadId=") && request.method() != Method::DELETE;
         let may_wait = is_part || self.transport.retry_policy.is_some();
@@ -84,6 +85,9 @@ impl HttpService for Sender {
             return Err(self.failure(summary(&format!("{}: {text}", response.status())), may_wait));
         }
         self.failures.store(0, Relaxed);
+        if is_upload && response.status().is_success() && element(&text, "Code").is_some() {
+            return Err(final_error(summary(&text)));
+        }
         if is_listing && response.status().is_success() {
             let page = clean_page(&text).map_err(final_error)?;
             return Ok(response.map(|_| page.into()));
@@ -110,6 +114,7 @@ impl Sender {
                 .with_sign_payload(hash.is_some())
                 .try_authorize(request, hash.as_deref())?;
         } else if signed.is_empty() {
+            // This asks the container for credentials, with the empty token that `check_source` has configured.
             match &self.transport.container_token {
                 Some(token) => request.headers_mut().insert(AUTHORIZATION, token.parse()?),
                 None => request.headers_mut().remove(AUTHORIZATION),

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::archive::{path, Archive, STEP_TIMEOUT};
 use super::cause::cause;
+use super::directory;
 use super::location::Location;
 use crate::compression::Compression;
 use crate::encryption::{Encryption, Recipients};
@@ -208,10 +209,16 @@ impl Drop for Upload {
     fn drop(&mut self) {
         if let (Some(mut multipart), Ok(runtime)) = (self.multipart.take(), Handle::try_current()) {
             let discarding = DISCARDS.try_read();
+            let (location, name) = (self.archive.location().clone(), self.path());
             runtime.spawn(async move {
                 let _discarding = discarding;
                 // If this fails, too, the parts stay until the bucket's lifecycle rule removes them.
                 let _ = timeout(STEP_TIMEOUT, multipart.abort()).await;
+                // Once the last sync of a file has begun, object_store no longer removes it.
+                if let Location::Directory(root) = location {
+                    let _ =
+                        spawn_blocking(move || directory::remove_unfinished(&root.join(name.as_ref()))).await;
+                }
                 // Closing a file may wait for its disk.
                 spawn_blocking(move || drop(multipart));
             });
