@@ -169,7 +169,8 @@ fn an_error_response_or_a_doubtful_prefix_prunes_only_on_request() {
         ("--prune=app --yes", "app/a=1", "app/a"),
         ("--prune --all", "b=2", "b"),
     ] {
-        succeeds(&mut import(flags, text));
+        // With --yes, the doubt is still printed.
+        assert!(import(flags, text).output().unwrap().status.success(), "{flags}");
         assert_eq!(output_of(&cluster, "ls"), keys);
     }
 }

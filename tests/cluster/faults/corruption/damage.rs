@@ -93,8 +93,15 @@ pub fn flip_until_found(cluster: &mut Cluster, victim: usize, kind: &str) {
                 false => Err("the node runs, and the file is still damaged".to_owned()),
             }
         });
-        if found {
-            return;
+        // A compaction may replace a table from the block cache just while a read finds its damage.
+        let is_intact = || vaultdb().arg("check").arg(&data).output().unwrap().status.success();
+        match found {
+            true if kind == ".sst" && is_intact() => {
+                cluster.restart(victim);
+                cluster.wait_formed();
+            }
+            true => return,
+            false => {}
         }
         println!("{kind}: the damage is gone");
     }
