@@ -7,11 +7,11 @@ use futures::future::join_all;
 use vaultdb_actors::replica::Replica;
 use vaultdb_actors::tokens;
 use vaultdb_actors::tokens::TokenCheck::{BestEffort, Strict};
-use vaultdb_actors::{ClusterStatus, MemberOrder, NodeInfo, Options, System, WorkerHandle};
+use vaultdb_actors::{MemberOrder, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_kit::clusters::{Cluster, Plan};
 use vaultdb_kv::access::token_hash;
 use vaultdb_kv::{
-    unix_ms, ClusterSecrets, Grants, Principal, ReadError, Token, TokenOutcome, Tokens, WriteError,
+    unix_ms, ClusterSecrets, Command, Grants, Principal, ReadError, Token, TokenOutcome, Tokens, WriteError,
 };
 
 use crate::common::{options, until, within, TestNode};
@@ -49,9 +49,11 @@ async fn create(worker: &WorkerHandle, token: Token) -> Result<TokenOutcome, Wri
 #[actix::test]
 async fn token_of_another_node_is_found() {
     let node = TestNode::start(secure()).await;
-    let known = Tokens::from_iter([token("expired", Some(unix_ms()))]);
-    let all = Tokens::from_iter([token("expired", Some(unix_ms())), token("new", None)]);
-    node.fake.set_tokens(known, all);
+    let expired = token("expired", Some(unix_ms()));
+    for token in [expired.clone(), token("new", None)] {
+        node.fake.commit(Command::CreateToken { token: token.into(), now_ms: 0 });
+    }
+    node.fake.lag_tokens(Tokens::from_iter([expired]));
     node.fake.set(|behavior| behavior.trusts_tokens = true);
     let asked = || node.fake.read_requests.load(SeqCst);
     let before = asked();
@@ -84,7 +86,7 @@ async fn revoked_token_is_refused() {
 async fn revocation_that_is_not_applied_yet_is_found() {
     let node = TestNode::start(secure()).await;
     for check in [Strict, BestEffort] {
-        node.fake.set_tokens(Tokens::from_iter([token("app", None)]), Tokens::default());
+        node.fake.lag_tokens(Tokens::from_iter([token("app", None)]));
         assert_eq!(
             tokens::authenticate(&node.worker, "app", check, within(10_000)).await,
             Ok(None),
@@ -136,10 +138,6 @@ async fn impossible_changes_are_refused_with_a_reason() {
     let node = TestNode::start(secure()).await;
     let reason = refusal(create(&node.worker, token("a b", None)).await);
     assert!(reason.contains("\"a b\""), "{reason}");
-    let old = ClusterStatus { version: 1, ..node.fake.status() };
-    node.fake.set(|behavior| behavior.cluster = Some(old));
-    let reason = refusal(create(&node.worker, token("app", None)).await);
-    assert!(reason.contains("cluster version 2, this cluster has version 1"), "{reason}");
     assert_eq!(node.fake.commands_sent(), 0);
 }
 

@@ -1,6 +1,7 @@
 //! `GET /v1/log`.
 
 use serde_json::{json, Value};
+use vaultdb_kv::{Command, Key};
 
 use crate::access::grants;
 use crate::search::fill;
@@ -38,8 +39,8 @@ fn pages_have_each_wanted_revision_once_and_say_where_the_history_ends() {
 #[test]
 fn only_newer_revisions_have_authors_and_only_readable_keys_are_shown() {
     let server = TestServer::secure(|_, _| ());
-    server.put("/v1/kv/a/00099", "").ok();
-    let server = server.upgraded();
+    // Old releases have written commands without an author.
+    server.fake.commit(Command::Set { pairs: vec![(Key::new("a/00099").unwrap(), Vec::new().into())] });
     fill(&server, "a/", 100);
     server.post("/key", r#"{"0":"","a/00099":"","b":""}"#).ok();
     server.put("/v1/kv/b", "").ok();

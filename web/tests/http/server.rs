@@ -10,13 +10,12 @@ use rcgen::{generate_simple_self_signed, CertifiedKey};
 use tokio::sync::mpsc;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_client::tls::provider;
 use vaultdb_edge::{CertificateRules, Edge, EdgeOptions};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
-use vaultdb_kv::{unix_ms, ClusterSecrets, Command, Grants, Token, TokenOutcome, Tokens, Versions};
+use vaultdb_kv::{unix_ms, ApplyResult, ClusterSecrets, Command, Grants, Token, TokenOutcome, Versions};
 use vaultdb_tls::ClientTrust;
 use vaultdb_web::{serve, ServerHandle, WebOptions, WebSecurity};
 
@@ -213,9 +212,8 @@ impl TestServer {
     pub fn token(&self, name: &str, grants: Grants, expires_ms: Option<u64>) -> String {
         let text = token_text(&token_hash(name));
         let token = Token { name: name.into(), hash: token_hash(&text), grants, expires_ms };
-        let mut tokens = Tokens::clone(&self.fake.tokens());
-        assert_eq!(tokens.create(&token, 0), TokenOutcome::Created);
-        self.fake.set_tokens(tokens.clone(), tokens);
+        let created = self.fake.commit(Command::CreateToken { token: token.into(), now_ms: 0 });
+        assert_eq!(created.applied.result, ApplyResult::Token(TokenOutcome::Created));
         text
     }
 

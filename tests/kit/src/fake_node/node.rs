@@ -12,7 +12,7 @@ use vaultdb_actors::{Committed, JoinRequest, Leader, Leadership, LogId, Stages};
 use vaultdb_kv::histogram::IO_BOUNDS_US;
 use vaultdb_kv::users::{UserChange, UserOutcome};
 use vaultdb_kv::{
-    unix_ms, version, Applied, ApplyResult, Command, Freshness, Histogram, Key, LeaseId, MemberAddr, NodeId,
+    unix_ms, version, ApplyResult, Command, Freshness, Histogram, Key, LeaseId, MemberAddr, NodeId,
     ReadError, Tokens,
 };
 use vaultdb_storage::{Cleanup, Op, StateMachine, StoreOptions};
@@ -130,26 +130,8 @@ impl FakeNode {
         let (command, mut data) = (command.into(), self.data.lock().unwrap());
         data.last_index += 1;
         let log_id = LogId { term: 1, index: data.last_index };
-        let revision = self.store.revision();
-        let applied = match &*command {
-            Command::CreateToken { token, now_ms } => Applied {
-                revision,
-                result: data.change_tokens(|tokens| ApplyResult::Token(tokens.create(token, *now_ms))),
-            },
-            Command::RevokeToken { name } => Applied {
-                revision,
-                result: data.change_tokens(|tokens| ApplyResult::Token(tokens.revoke(name))),
-            },
-            Command::ChangeUsers(change) => Applied {
-                revision,
-                result: data.change_tokens(|tokens| ApplyResult::Users(tokens.change_users(change))),
-            },
-            _ => {
-                let timed =
-                    Command::Timed { unix_ms: self.behavior().clock_ms.unwrap_or_else(unix_ms), command };
-                self.store.apply(&[(log_id, Op::Command(timed.into()))]).unwrap().remove(0)
-            }
-        };
+        let timed = Command::Timed { unix_ms: self.behavior().clock_ms.unwrap_or_else(unix_ms), command };
+        let applied = self.store.apply(&[(log_id, Op::Command(timed.into()))]).unwrap().remove(0);
         drop(data);
         self.applied_index.send_replace(log_id.index);
         Committed { log_id, applied }
@@ -169,10 +151,9 @@ impl FakeNode {
         }
     }
 
-    /// Replaces the access tokens. The local store has only `known` until a read has been confirmed.
-    pub fn set_tokens(&self, known: Tokens, tokens: Tokens) {
-        let mut data = self.data.lock().unwrap();
-        (data.known_tokens, data.tokens) = (Arc::new(known), Arc::new(tokens));
+    /// Lets the node know only these tokens until a read has been confirmed, as if it had not applied the later changes.
+    pub fn lag_tokens(&self, known: Tokens) {
+        self.data.lock().unwrap().lagging_tokens = Some(Arc::new(known));
     }
 
     pub(super) fn admin_result<T: Send + 'static>(&self, result: T) -> AdminFuture<T> {
@@ -224,15 +205,6 @@ impl FakeNode {
 #[derive(Default)]
 pub(super) struct Data {
     pub(super) last_index: u64,
-    pub(super) tokens: Arc<Tokens>,
-    /// Those that the local store has.
-    pub(super) known_tokens: Arc<Tokens>,
-}
-
-impl Data {
-    fn change_tokens(&mut self, change: impl FnOnce(&mut Tokens) -> ApplyResult) -> ApplyResult {
-        let result = change(Arc::make_mut(&mut self.tokens));
-        self.known_tokens = self.tokens.clone();
-        result
-    }
+    /// The node answers with these tokens instead of those in its store.
+    pub(super) lagging_tokens: Option<Arc<Tokens>>,
 }

@@ -130,8 +130,7 @@ impl Replica for FakeNode {
                 return Err(ReadError::NoLeader);
             }
             this.read_permits.acquire().await.unwrap().forget();
-            let mut data = this.data.lock().unwrap();
-            data.known_tokens = data.tokens.clone();
+            this.data.lock().unwrap().lagging_tokens = None;
             Ok(())
         }
         .boxed()
@@ -209,7 +208,7 @@ impl Replica for FakeNode {
     }
 
     fn tokens(&self) -> Arc<Tokens> {
-        self.data.lock().unwrap().known_tokens.clone()
+        self.data.lock().unwrap().lagging_tokens.clone().unwrap_or_else(|| self.store.tokens())
     }
 
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError> {
