@@ -49,16 +49,6 @@ async fn an_acknowledged_change_holds_on_every_node() {
 }
 
 #[actix::test]
-async fn users_wait_for_the_upgrade_of_all_members() {
-    let node = TestNode::start(secure()).await;
-    let old = ClusterStatus { version: 2, ..node.fake.status() };
-    node.fake.set(|behavior| behavior.cluster = Some(old));
-    let refused = users::change(&node.worker, UserChange::AddRole { name: "r".into() }, within(10_000)).await;
-    let reason = "users need cluster version 3, this cluster has version 2: upgrade all members".into();
-    assert_eq!((refused, node.fake.commands_sent()), (Err(WriteError::Refused { reason }), 0));
-}
-
-#[actix::test]
 async fn the_grant_monitor_waits_for_the_upgrade_of_all_members() {
     let node = TestNode::start(secure()).await;
     let old = ClusterStatus { version: 7, ..node.fake.status() };

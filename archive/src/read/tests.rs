@@ -64,12 +64,14 @@ impl Sample {
         Self { archive, _dir: dir }
     }
 
-    /// Returns the path of the object, like the next two.
+    /// Returns the path of the object, like the next two. The object is not compressed, as before release 0.7.0, so that a test can
+    /// damage a chosen part of it.
     async fn store(&self, id: &str, revision: Revision, kind: Kind, content: Vec<bytes::Bytes>) -> String {
         let object = Object { revision, time_ms: revision * 1_000, kind, is_encrypted: false, bytes: 0 };
-        let mut writer = ObjectWriter::begin(&self.archive, id, object, &Recipients::default());
-        writer.write(content).await.unwrap();
-        self.archive.url(id, &writer.finish().await.unwrap())
+        let writer = ObjectWriter::begin(&self.archive, id, object, &Recipients::default());
+        let path = self.archive.url(id, &writer.finish().await.unwrap());
+        fs::write(&path, content.concat()).unwrap();
+        path
     }
 
     async fn full(&self, id: &str, revision: Revision) -> String {
@@ -310,6 +312,7 @@ async fn only_a_whole_backup_is_saved() {
         assert_refused(save(bytes).await, &["the node's backup is damaged"]);
     }
     assert_refused(sample.restore(None, Target::Newest).await, &["has no backup"]);
-    assert_eq!(fs::read(save(&whole).await.unwrap().url).unwrap(), whole);
+    let saved = fs::read(save(&whole).await.unwrap().url).unwrap();
+    assert_eq!(zstd::decode_all(&saved[..]).unwrap(), whole);
     assert_eq!(sample.restore(None, Target::Newest).await, Ok((5, 5)));
 }

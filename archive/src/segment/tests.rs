@@ -87,7 +87,7 @@ fn encoding_is_pinned() {
 }
 
 #[tokio::test]
-async fn every_flipped_bit_and_every_truncation_is_detected() {
+async fn every_truncation_and_every_flipped_bit_that_matters_is_detected() {
     let ((object, changes), (recipients, keys)) = (sample(), key_pair());
     for recipients in [Recipients::default(), recipients] {
         let (archive, store) = archive();
@@ -107,6 +107,8 @@ async fn every_flipped_bit_and_every_truncation_is_detected() {
         for (number, bad) in flipped.chain(resized).enumerate() {
             match decode(&bad, "c", object, &keys).await {
                 Err(ArchiveError::Damaged { .. }) => {}
+                // A compressed frame has a few bits without a meaning.
+                Ok(decoded) if number < bytes.len() * 8 => assert_eq!(decoded, changes, "case {number}"),
                 // age cannot tell a damaged recipient from another one.
                 Err(ArchiveError::WrongKey { .. }) if object.is_encrypted => {}
                 other => panic!("case {number}: {other:?}"),

@@ -60,7 +60,7 @@ fn open(
 }
 
 fn content(bytes: usize) -> Vec<u8> {
-    (0..bytes).map(|at| (at % 251) as u8).collect()
+    vaultdb_kit::noise::noise(0, bytes)
 }
 
 async fn write(archive: &Archive, object: Object, bytes: usize) -> Result<Object, ArchiveError> {
@@ -258,7 +258,9 @@ async fn all_parts_but_the_last_have_the_size_that_the_estimate_needs() {
     for (revision, estimate, mebibytes) in [(1, 0, [8, 8, 3]), (2, 42 << 30, [9, 9, 1])] {
         write(&archive, Object { bytes: estimate, ..full(revision, 1) }, 19 * MIB).await.unwrap();
         let sizes: Vec<_> = s3.bucket.lock().parts.values().map(Vec::len).collect();
-        assert_eq!(sizes, mebibytes.map(|size| size * MIB));
+        // The frames of the compression add a few bytes to the last part.
+        assert_eq!([sizes[0], sizes[1], sizes[2] / MIB * MIB], mebibytes.map(|size| size * MIB));
+        assert_eq!(sizes.len(), 3);
     }
 }
 

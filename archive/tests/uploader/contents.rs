@@ -7,6 +7,7 @@ use vaultdb_actors::clean_history;
 use vaultdb_archive::read::{RestoreError, Target};
 use vaultdb_archive::{Access, Archive, Identities, Location, Recipients, Unrestorable, UploadOptions};
 use vaultdb_kit::clusters::{deadline, eventually};
+use vaultdb_kit::noise::noise;
 use vaultdb_kv::follow::{FollowOutcome, FollowStep, KeyChange, Source, StagingKind};
 use vaultdb_kv::transaction::{Attach, Operation, Txn};
 use vaultdb_kv::{
@@ -81,7 +82,7 @@ async fn a_huge_revision_is_streamed_in_equal_parts_as_a_segment_of_its_own() {
     let uploader = node.upload(store.archive(), options());
     uploader.wait_current().await;
     let before = node.write();
-    let pairs = (0..5_000).map(|number| (key(format!("a/{number}")), vec![number as u8; 3_500].into()));
+    let pairs = (0..5_000).map(|number| (key(format!("a/{number}")), noise(number, 3_500).into()));
     let huge = node.commit(Command::Set { pairs: pairs.collect() });
     node.commit(txn(vec![Operation::delete(KeySet::Range(KeyBounds::prefix(b"a/")))]));
     let last = node.write();
@@ -107,7 +108,7 @@ async fn changes_that_outweigh_the_full_backup_bring_the_next_one() {
     uploader.wait_current().await;
     let fulls = || store.requests(".backup").len();
     for (mebibytes, expected) in [(63, 1), (2, 2)] {
-        (0..mebibytes).for_each(|_| _ = node.put("a", vec![0; 1 << 20]));
+        (0..mebibytes).for_each(|seed| _ = node.put("a", noise(seed, 1 << 20)));
         uploader.wait_current().await;
         eventually("a full backup", || (fulls() >= expected).then_some(())).await;
         assert_eq!(fulls(), expected);

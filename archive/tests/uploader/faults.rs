@@ -8,6 +8,7 @@ use object_store::ObjectStoreExt;
 use vaultdb_actors::{readiness, BackupProgress, Options};
 use vaultdb_archive::{upload, Kind, Object, ObjectWriter, Recipients, UploadOptions};
 use vaultdb_kit::clusters::{deadline, eventually, PATIENCE};
+use vaultdb_kit::noise::noise;
 use vaultdb_kv::Health;
 
 use crate::faulty_store::{Fault, FaultyStore, Request};
@@ -103,7 +104,7 @@ async fn a_conflict_is_not_taken_for_an_upload_and_conditions_are_optional() {
 #[actix_rt::test]
 async fn the_parts_of_a_failed_or_killed_upload_are_discarded() {
     let (mut node, store) = (Node::start(), FaultyStore::default());
-    let last = node.put("a", vec![1; 9 << 20]);
+    let last = node.put("a", noise(0, 9 << 20));
     store.fail(|request, _| (request == Request::Complete).then_some(Fault::Fails("slow down")));
     let uploader = node.upload(store.archive(), options());
     uploader.wait_problem("slow down").await;
@@ -226,6 +227,6 @@ async fn a_large_file_is_not_created_on_the_thread_of_the_uploader() {
     let object =
         Object { revision: 1, time_ms: 0, kind: Kind::Full { mark: None }, is_encrypted: false, bytes: 0 };
     let mut writer = ObjectWriter::begin(&store.archive(), CLUSTER, object, &Recipients::default());
-    writer.write([vec![0; 8 << 20].into()]).await.unwrap();
+    writer.write([noise(0, 9 << 20).into()]).await.unwrap();
     assert_ne!(store.multipart_thread().unwrap(), std::thread::current().id());
 }

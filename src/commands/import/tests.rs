@@ -192,7 +192,7 @@ fn errors_name_the_line() {
         (b"a,1\n,2\n", "line 2: a key must have at least one byte"),
         (b"a,1\nb,caf\xe9\n", "line 2: it is not UTF-8"),
         (b"\xff\xfea\0,\0\x00\xd8\n\0", "it is cut off, or is not UTF-16LE"),
-        (b"a\0=\0b\0\n\0", "--encoding"),
+        (b"a\0=\0b\0\n\0", "it is not UTF-8 text: name its encoding with --encoding"),
         (b"A=1\nB\n", "line 2: expected KEY=value"),
         (b"A=1\nB=\"2\nC=3\n", "line 2: a quote is not closed"),
         (b"A=\"C:\\temp\"\n", "line 1: in double quotes"),

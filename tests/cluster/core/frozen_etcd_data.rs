@@ -128,7 +128,14 @@ fn check_users(port: u16, frozen: &Frozen) {
         check_rights(Client::sign_in(port, &format!("{name}-user"), name), name);
     }
     for (name, session) in frozen.expected["sessions"].as_object().unwrap() {
-        check_rights(Client { port, session: session.as_str().map(str::to_owned) }, name);
+        let client = Client { port, session: session.as_str().map(str::to_owned) };
+        // The sessions of release 0.5.0 end when the cluster version rises. This error lets etcd's clients sign in again.
+        match frozen.release.as_str() {
+            "0.5.0" => {
+                assert_eq!(client.get("overwritten").json()["message"], "etcdserver: invalid auth token")
+            }
+            _ => check_rights(client, name),
+        }
     }
 }
 

@@ -7,3 +7,4 @@ pub mod clusters;
 pub mod disks;
 pub mod fake_node;
 pub mod http;
+pub mod noise;

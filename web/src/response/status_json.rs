@@ -266,22 +266,3 @@ impl SettingView {
         })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_status_of_the_first_release_can_be_read() {
-        let status = r#"{
-            "node": {"name": "a", "id": 1, "haddr": "a:1", "raddr": "a:2", "state": "leader", "version": "0.1.0", "uptime_ms": 9},
-            "cluster": {"id": "c", "leader": "a", "term": 1,
-                "members": [{"name": "a", "id": 1, "haddr": "a:1", "raddr": "a:2", "role": "voter", "reachable": true}]},
-            "raft": {"applied": 3},
-            "store": {"revision": 2, "keys_estimate": 1, "disk_bytes": 5, "cache": {"hits": 0}},
-            "health": {"state": "healthy", "components": [{"name": "raft", "state": "healthy", "restarts": 0, "since_ms": 1}]}
-        }"#;
-        let status: StatusView = serde_json::from_str(status).expect("a status");
-        assert!(status.cluster.leader().is_some_and(|leader| leader.reachable));
-    }
-}

@@ -54,14 +54,18 @@ async fn an_unused_source_can_be_followed() {
 }
 
 #[actix_rt::test]
-async fn a_restarted_actor_resumes_the_copy_at_its_revision() {
+async fn a_restarted_actor_resumes_the_copy_after_its_last_page() {
     let standby = half_copied().await;
-    standby.source.put("later", "1");
+    standby.source.put("k00000", "later");
+    until_amended(&standby).await;
     standby.node.inject("follow", ActorFault::Panic).await;
     until("it is restarted", || async { standby.node.restarts("follow").await == 1 }).await;
     standby.source.set(|behavior| behavior.pages_max = None);
     standby.until_equal().await;
-    assert_eq!(standby.source.pages_sent(), ["k00000", "k01000", "k02000"].map(|first| (2, first.into())));
+    assert_eq!(
+        standby.source.pages_sent(),
+        [(2, "k00000".into()), (3, "k01000".into()), (3, "k02000".into())]
+    );
 }
 
 #[actix_rt::test]

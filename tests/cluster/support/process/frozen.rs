@@ -45,6 +45,7 @@ pub fn assert_same(what: &str, found: &[Value], expected: &[Value]) {
 }
 
 pub struct Frozen {
+    pub release: String,
     /// What the release itself reported.
     pub expected: Value,
     /// Without an extension.
@@ -63,7 +64,7 @@ impl Frozen {
         let expected: Value = serde_json::from_slice(&text).expect("JSON");
         let addresses = expected["addresses"].as_array().expect("a list");
         let _reserved = addresses.iter().map(|address| reserve(address.as_str().expect("text"))).collect();
-        Self { expected, path, _reserved }
+        Self { release: release.into(), expected, path, _reserved }
     }
 
     /// Empty if the release did not have such things.
