@@ -6,7 +6,7 @@
 #   writes      writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
 #   reads       reads at each consistency level, compared with etcd and a bare actix-web server
 #   compare     writes compared with etcd
-#   objects     three nodes under a load like that of Kubernetes, compared with etcd
+#   scale       three members under the steady load of a large Kubernetes cluster, compared with etcd
 #   crowd       a quiet client beside one that runs wild, compared with etcd
 #   network     writes and reads with a delay between the nodes or a slow disk, compared with etcd
 #   kubernetes  Pods, the loss of the leader and idle time under a real API server, compared with etcd
@@ -75,14 +75,14 @@ cost)
     [[ " $*" == *" --vaultdb"* ]] || cargo build --profile sim --locked --quiet -p vaultdb-sim
     PYTHONPATH=scripts/lib exec python3 -B bench/suites/cost.py --sim "$target/sim/sim" --data "$target/bench/cost" "$@"
     ;;
-archive | backup | compare | crowd | huge | large | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+archive | backup | compare | crowd | huge | large | network | reads | recovery | scale | summary) scripts/install-deps.sh --compare >&2 ;;
 kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
 *) scripts/install-deps.sh --python >&2 ;;
 esac
 
 say "building"
 case "$name" in
-archive | backup | compare | crowd | large | network | objects | recovery) prepare_etcd ;;
+archive | backup | compare | crowd | large | network | recovery | scale) prepare_etcd ;;
 huge) build_etcd_load ;;
 follow)
     etcd="$(scripts/etcd-release.sh --bench)/etcd"

@@ -34,7 +34,7 @@ def load_etcd(cluster: clusters.Cluster, generator: str) -> None:
     for load in sorted(crowd.LOADS.values(), key=lambda load: load.value_bytes):
         flags = ["--kind", load.kind, "--value-size", str(load.value_bytes)]
         loads.etcd(generator, endpoints, min(load.in_flight, 256), TIME, cluster.size, "crowd", flags)
-    loads.etcd(generator, endpoints, 128, LONG_TIME, cluster.size, "objects")
+    loads.etcd(generator, endpoints, 128, LONG_TIME, cluster.size, "scale", ["--nodes", "300", "--rate", "2000"])
 
 
 def run_commands(node: clusters.Cluster) -> None:

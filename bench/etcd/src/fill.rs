@@ -13,7 +13,6 @@ use tokio::task::JoinSet;
 use vaultdb_bench::{cpu_time, digits, Plan, Report, Stats};
 
 use crate::connection::{connect_all, open_window, write};
-use crate::objects::object;
 
 /// A transaction takes no further value once it has this many bytes. etcd accepts 1.5 MiB.
 const TRANSACTION_BYTES: u64 = 512 * 1024;
@@ -93,7 +92,7 @@ impl Run {
 
     fn value(&self, bytes: u64, rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
         if self.fill.is_compressible {
-            return object(bytes as usize, rng);
+            return half_compressible(bytes as usize, rng);
         }
         let mut value = vec![0; bytes as usize];
         rng.fill_bytes(&mut value);
@@ -116,4 +115,17 @@ impl Run {
         self.bytes.set(self.bytes.get() + bytes);
         keys
     }
+}
+
+/// Returns random pieces, each of which occurs twice. The value has nothing in common with any other.
+fn half_compressible(bytes: usize, rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
+    let mut piece = [0; 32];
+    let mut value = Vec::with_capacity(bytes + 2 * piece.len());
+    while value.len() < bytes {
+        rng.fill_bytes(&mut piece);
+        value.extend_from_slice(&piece);
+        value.extend_from_slice(&piece);
+    }
+    value.truncate(bytes);
+    value
 }

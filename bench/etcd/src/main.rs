@@ -5,12 +5,11 @@ mod connection;
 mod crowd;
 mod fill;
 mod grpc;
-mod objects;
 mod quiet;
 mod ranges;
+mod scale;
 mod watchers;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -38,8 +37,8 @@ enum OperationName {
     Batch,
     /// A read of a value from --prefill; any other value is the error wrong_value
     Get,
-    /// Conditional updates of objects like those of Kubernetes, with a watch on each endpoint
-    Objects,
+    /// The load of a Kubernetes cluster of --nodes, with an API server on each endpoint
+    Scale,
     /// Write --keys keys with random values under --prefix, each once, --pairs in a transaction
     Fill,
     /// Count the keys under --prefix, --repeats times
@@ -104,12 +103,11 @@ struct Args {
     /// get: this many further clients write other keys in a closed loop. They are reported as "writers"
     #[arg(long, value_name = "N", default_value_t = 0)]
     writers: usize,
-    /// put, batch, get, objects: start this many requests per second, and measure latency from the planned start
+    /// put, batch, get, scale: start this many requests per second, and measure latency from the planned start
     #[arg(long, value_name = "N")]
     rate: Option<u64>,
-    /// objects: keeps their revisions between runs. Without that file, all objects are written first
-    #[arg(long, value_name = "FILE")]
-    revisions: Option<PathBuf>,
+    #[command(flatten)]
+    scale: scale::Options,
     #[arg(long, default_value = "keys/")]
     prefix: String,
     /// put, batch, fill, and --writers: the number of the first key
@@ -121,7 +119,7 @@ struct Args {
     /// fill: spread consecutive keys over the whole prefix
     #[arg(long)]
     scatter: bool,
-    /// fill: values compress to about half, like those of objects
+    /// fill: values compress to about half
     #[arg(long)]
     compressible: bool,
     /// count, page: read at this revision; 0 is the current one
@@ -168,9 +166,9 @@ fn run(args: &Args) -> Result<bool, String> {
         ..Plan::default()
     };
     plan.check()?;
-    use OperationName::{Batch, Get, Objects, Put};
-    if args.rate.is_some() && !matches!(args.operation, Put | Batch | Get | Objects) {
-        return Err("--rate works only with put, batch, get and objects".to_owned());
+    use OperationName::{Batch, Get, Put, Scale};
+    if args.rate.is_some() && !matches!(args.operation, Put | Batch | Get | Scale) {
+        return Err("--rate works only with put, batch, get and scale".to_owned());
     }
     let report = LocalSet::new().block_on(&runtime, measure(args, plan))?;
     println!("{:#}", json!({ "runs": [report] }));
@@ -192,7 +190,7 @@ async fn measure(args: &Args, plan: Plan) -> Result<Value, String> {
             };
             grpc::measure(&plan, &clients).await
         }
-        OperationName::Objects => objects::measure(&plan, args.channels, args.revisions.as_deref()).await,
+        OperationName::Scale => scale::measure(&plan, &args.scale).await,
         OperationName::Fill => {
             let fill = Fill {
                 prefix: args.prefix.clone(),
