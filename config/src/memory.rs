@@ -143,7 +143,7 @@ impl MemoryShares {
             block_cache_bytes: setting(config.block_cache_bytes, 12 * MIB, usize::MAX),
             write_buffer_bytes: setting(config.write_buffer_bytes, 4 * MIB, 32 * MIB),
             write_behind_bytes: share(4 * MIB, 24 * MIB),
-            header_bytes: share(4 * MIB, 24 * MIB),
+            header_bytes: share(4 * MIB, 128 * MIB),
             wal_cache_bytes: setting(config.wal_cache_bytes, 2 * MIB, 32 * MIB),
             wal_queue_bytes: share(20 * MIB, 48 * MIB),
             appends_in_flight: share(2, 8),

@@ -48,6 +48,7 @@ pub use error::{ReadFailure, StorageError};
 pub use history::change_log::{ChangeFilter, RevisionSummary};
 pub use history::pins::HistoryPin;
 pub use history::reader::{ScanProgress, StoredKey};
+pub use history::value_batch::ValueBatch;
 pub use options::{StoreOptions, Thresholds};
 pub use page_cache::evict_from_page_cache;
 pub use snapshot::content::Snapshot;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use vaultdb_kv::transaction::{Detail, Get, SortBy};
 use vaultdb_kv::{EncodeItem, Freshness, KeyBounds, KeySet, ListItem, ReadError, Revision};
-use vaultdb_storage::{History, HistoryPin, ReadFailure, StoredKey};
+use vaultdb_storage::{History, HistoryPin, ReadFailure, StoredKey, ValueBatch};
 
 use super::transactions::read_history;
 use crate::fairness::{FairSemaphore, Flow};
@@ -27,6 +27,8 @@ const FIRST_PAGES_MIN: usize = 16;
 const STEP_KEYS_MAX: usize = 16_384;
 /// For the steps after the first. To give up then wastes all earlier ones.
 const STEP_PATIENCE_MIN: Duration = Duration::from_secs(60);
+/// A read yields to writes only while its revision is younger than this. A list has many requests, and must end before a compaction.
+const YIELDING_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
 pub struct ItemFormat {
@@ -69,6 +71,7 @@ struct Source {
     replica: Arc<dyn Replica>,
     reads: Arc<FairSemaphore>,
     deadline: Deadline,
+    yields_until: Instant,
 }
 
 impl RangePages {
@@ -92,21 +95,25 @@ impl RangePages {
             panic!("only a range in the order of its keys has pages")
         };
         let (counted, wanted, deadline) = (bounds.clone(), get.revision, deadline.renewed(Instant::now()));
-        let (current, revision, pin, count) = read_history(worker, freshness, deadline, move |history| {
-            let span = history.span();
-            let revision = wanted.unwrap_or(span.current);
-            span.check(revision)?;
-            Ok((span.current, revision, history.pin(revision), history.count(&counted, revision)?))
-        })
-        .await?;
+        let (current, revision, pin, count, age) =
+            read_history(worker, freshness, deadline, move |history| {
+                let span = history.span();
+                let revision = wanted.unwrap_or(span.current);
+                span.check(revision)?;
+                let pin = history.pin(revision);
+                let count = history.count(&counted, revision)?;
+                Ok((span.current, revision, pin, count, history.age(revision)?))
+            })
+            .await?;
         let state = worker.state();
         let replica = state.replica().ok_or(ReadError::Unavailable)?.clone();
         let (unread, items_left) = (Some(bounds.clone()), get.limit.unwrap_or(u64::MAX));
+        let yields_until = Instant::now() + YIELDING_MAX.saturating_sub(age);
         Ok(Self {
             current,
             count,
             cursor: Cursor { get: get.into(), format, revision, unread, items_left, more: false },
-            source: Source { replica, reads: state.history_reads.clone(), deadline },
+            source: Source { replica, reads: state.history_reads.clone(), deadline, yields_until },
             memory: state.answer_bytes.clone(),
             memory_bytes: state.options.shares.answer_bytes,
             next_item_bytes: 0,
@@ -191,7 +198,8 @@ impl RangePages {
 impl Source {
     /// Returns the deadline of the next wait.
     async fn pause(&self) -> Instant {
-        yield_to_writes(&*self.replica, self.deadline.renewed(Instant::now()).at()).await;
+        yield_to_writes(&*self.replica, self.deadline.renewed(Instant::now()).at().min(self.yields_until))
+            .await;
         self.deadline.renewed(Instant::now()).at()
     }
 
@@ -227,15 +235,21 @@ impl Cursor {
     ) -> Result<(Vec<u8>, usize), ReadFailure> {
         let (encode, has_values) = (self.format.encode, self.get.detail == Detail::Values);
         let (mut body, mut next_item_bytes) = (Vec::with_capacity(bytes_max), 0);
+        let mut batch = ValueBatch::default();
+        let mut page_bytes = 0;
         self.advance(history, |stored, item_bytes| {
-            if body.len() + item_bytes > bytes_max {
+            if page_bytes + item_bytes > bytes_max {
                 next_item_bytes = item_bytes;
                 return Ok(false);
             }
-            let value = has_values.then(|| stored.value()).transpose()?;
-            encode(&ListItem { value: value.as_deref(), ..stored.item() }, &mut body);
+            page_bytes += item_bytes;
+            match has_values {
+                true => stored.read_with(&mut batch, |item| encode(item, &mut body))?,
+                false => encode(&stored.item(), &mut body),
+            }
             Ok(true)
         })?;
+        history.drain(batch, |item| encode(item, &mut body))?;
         if body.len() < body.capacity() / 2 {
             body = body.as_slice().into();
         }

@@ -33,6 +33,10 @@ pub(crate) trait Engine: Send + Sync {
     }
     /// Returns the blob at a position.
     fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure>;
+    /// Returns the blobs of a listing, in the order of their positions in the list. This may wait.
+    fn values(&self, positions: &[Position]) -> Result<Vec<Option<Value>>, ReadFailure> {
+        positions.iter().map(|position| self.value(*position, true)).collect()
+    }
     fn lease_keys(&self, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure>;
     /// Returns an entry of the staging area. This may wait.
     fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError>;

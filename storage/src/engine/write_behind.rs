@@ -242,6 +242,11 @@ impl Shared {
         self.rocks.collect_statistics(&self.summaries, bytes_max)
     }
 
+    fn value_in_memory(&self, position: Position) -> Option<Value> {
+        let buffered = self.buffer.read().tables().find_map(|table| table.values.get(position)).cloned();
+        buffered.or_else(|| self.recent.get(position))
+    }
+
     fn check(&self) -> Result<(), StorageError> {
         self.rocks.db.check_in_use()?;
         match self.failure.get() {
@@ -322,10 +327,20 @@ impl Engine for WriteBehindEngine {
     }
 
     fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {
-        let buffered =
-            self.shared.buffer.read().tables().find_map(|table| table.values.get(position)).cloned();
-        let in_memory = buffered.or_else(|| self.shared.recent.get(position));
+        let in_memory = self.shared.value_in_memory(position);
         in_memory.map_or_else(|| self.shared.rocks.value(position, may_wait), |value| Ok(Some(value)))
+    }
+
+    fn values(&self, positions: &[Position]) -> Result<Vec<Option<Value>>, ReadFailure> {
+        let in_memory =
+            Vec::from_iter(positions.iter().map(|position| self.shared.value_in_memory(*position)));
+        let others = positions
+            .iter()
+            .zip(&in_memory)
+            .filter(|(_, value)| value.is_none())
+            .map(|(position, _)| *position);
+        let mut stored = self.shared.rocks.values(&Vec::from_iter(others))?.into_iter();
+        Ok(in_memory.into_iter().map(|value| value.or_else(|| stored.next()?)).collect())
     }
 
     fn lease_keys(&self, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure> {

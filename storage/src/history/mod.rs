@@ -11,4 +11,5 @@ mod heads;
 pub(crate) mod pins;
 pub(crate) mod range;
 pub(crate) mod reader;
+pub(crate) mod value_batch;
 pub(crate) mod versions;

@@ -16,6 +16,7 @@ use vaultdb_kv::{
 };
 
 use super::heads::Heads;
+use super::value_batch::ValueBatch;
 use crate::engine::interface::{Engine, FindEvent, VisitRecord};
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
@@ -174,6 +175,27 @@ impl Reader {
 
     pub(crate) fn blob_value(&self, position: Position) -> Result<Value, ReadFailure> {
         self.engine()?.value(position, self.may_wait)?.ok_or_else(|| self.compacted())
+    }
+
+    /// Reads the blobs of a batch, and passes all its keys to `visit`.
+    pub(crate) fn drain(
+        &self,
+        batch: &mut ValueBatch,
+        visit: &mut impl FnMut(&ListItem<'_>),
+    ) -> Result<(), ReadFailure> {
+        let load = |positions: &[Position]| -> Result<Vec<Value>, ReadFailure> {
+            self.check_may_wait()?;
+            self.engine()?
+                .values(positions)?
+                .into_iter()
+                .map(|value| value.ok_or_else(|| self.compacted()))
+                .collect()
+        };
+        let visit = |item: ListItem<'_>| {
+            visit(&item);
+            true
+        };
+        batch.drain(load, visit).map(drop)
     }
 
     /// Returns a record with its value, or `None` for a tombstone.
@@ -364,6 +386,20 @@ impl<'a> StoredKey<'a> {
 
     pub fn value(&self) -> Result<Value, ReadFailure> {
         self.reader.value(self.header, self.content)
+    }
+
+    /// Passes the key with its value to `visit`, now or with a later call. After the scan, call [`History::drain`](crate::History::drain).
+    pub fn read_with(
+        &self,
+        batch: &mut ValueBatch,
+        mut visit: impl FnMut(&ListItem<'_>),
+    ) -> Result<(), ReadFailure> {
+        match batch.add(self.key, self.header, self.content) {
+            Some(item) => visit(&item),
+            None if batch.is_full() => self.reader.drain(batch, &mut visit)?,
+            None => {}
+        }
+        Ok(())
     }
 
     /// Returns the key's revisions and lease together with its value.

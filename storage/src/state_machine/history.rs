@@ -2,13 +2,13 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
     failpoint, Applied, ApplyResult, AuthorName, Difference, HistorySpan, IdempotencyKey, Interest, Key,
-    KeyBounds, KeyEvent, KeyEvents, KeySet, LeaseId, Refusal, Revision, Versioned,
+    KeyBounds, KeyEvent, KeyEvents, KeySet, LeaseId, ListItem, Refusal, Revision, Versioned,
 };
 
 use super::store_state::StoreState;
@@ -19,6 +19,7 @@ use crate::history::cleanup::ReplacedValues;
 use crate::history::pins::HistoryPin;
 use crate::history::range::{self, Selection};
 use crate::history::reader::{Reader, ScanProgress, StoredKey};
+use crate::history::value_batch::ValueBatch;
 use crate::history::{cleanup, diff, events, versions};
 use crate::state::leases::LeaseKeyRange;
 use crate::state::record::{Header, HistoryState, Position};
@@ -160,6 +161,15 @@ impl<'s> History<'s> {
         ))
     }
 
+    /// Passes the keys that [`StoredKey::read_with`] has left in a batch to `visit`.
+    pub fn drain(
+        &self,
+        mut batch: ValueBatch,
+        mut visit: impl FnMut(&ListItem<'_>),
+    ) -> Result<(), ReadFailure> {
+        self.state.watched(self.reader.drain(&mut batch, &mut visit))
+    }
+
     /// Returns the wanted events from a revision on. One call reads about 1,000 events or 1 MiB, wanted or not, or one larger revision.
     ///
     /// It can read below [`HistorySpan::oldest`] until the cleanup, so that a compaction does not end watches that are nearly current.
@@ -233,6 +243,15 @@ impl<'s> History<'s> {
         let is_known = revision <= self.span().current && self.reader.check_intact(revision).is_ok();
         let own = first.filter(|event| event.position().revision == revision);
         Ok(is_known.then(|| own.map_or(0, |event| event.time_ms)))
+    }
+
+    /// Returns for how long a revision has been outdated, by the clocks of the leaders.
+    pub fn age(&self, revision: Revision) -> Result<Duration, ReadFailure> {
+        if revision >= self.span().current {
+            return Ok(Duration::ZERO);
+        }
+        let next = self.state.watched(events::first_from(&self.reader, revision + 1))?;
+        Ok(Duration::from_millis(next.map_or(0, |next| self.latest_ms.saturating_sub(next.time_ms))))
     }
 
     /// Returns the latest Unix time in the applied log, or 0 if there is none.

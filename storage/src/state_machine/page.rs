@@ -1,18 +1,11 @@
 //! Fills a page of a listing from the records of a scan.
-//!
-//! Blobs are stored in the order of their writes, so the blobs of a page are scattered over the disk. They are requested in batches, so
-//! that the disk can work on several at once.
 
 use vaultdb_kv::{KeyBounds, Page, PageFiller, PageRequest};
 
 use crate::engine::interface::VisitRecord;
 use crate::error::ReadFailure;
-use crate::state::record::{Content, Header, Position};
-
-/// A batch ends with the record that makes it this large.
-const BATCH_BYTES_MAX: usize = 1 << 20;
-/// The limit on the records of a batch, whose keys and values may be tiny.
-const BATCH_RECORDS_MAX: usize = 1_024;
+use crate::history::value_batch::ValueBatch;
+use crate::state::record::{Content, Position};
 
 /// Fills one page. `scan` gets the bounds and whether to go in reverse. `load` returns the blobs at some positions, in that order.
 pub(super) fn fill_page<V: AsRef<[u8]>>(
@@ -21,7 +14,7 @@ pub(super) fn fill_page<V: AsRef<[u8]>>(
     load: impl Fn(&[Position]) -> Result<Vec<V>, ReadFailure>,
 ) -> Result<Page, ReadFailure> {
     let mut filler = PageFiller::new(request);
-    let mut batch = Batch::default();
+    let mut batch = ValueBatch::default();
     while let Some(bounds) = filler.next_range() {
         scan(bounds, request.query.reverse, &mut |key, header, stored| {
             if !header.exists() {
@@ -38,70 +31,28 @@ pub(super) fn fill_page<V: AsRef<[u8]>>(
                 }
                 stored => stored,
             };
-            // An inline value needs no loading. It joins the batch only if earlier records wait there, so that the keys stay in order.
-            match value {
-                Content::Inline(value) if batch.records.is_empty() => {
-                    return Ok(filler.push(header.list_item(key, value)))
-                }
-                _ => {}
+            if let Some(item) = batch.add(key, header, value) {
+                return Ok(filler.push(item));
             }
-            batch.add(key, header, value);
             // The batch is loaded as soon as it may complete the page, so that at most one blob is read in vain.
-            if batch.is_full() || filler.may_end_scan(batch.records.len(), batch.bytes, key) {
-                return batch.move_to(&mut filler, &load);
+            if batch.is_full() || filler.may_end_scan(batch.records(), batch.bytes(), key) {
+                return move_to_page(&mut batch, &mut filler, &load);
             }
             Ok(true)
         })?;
-        batch.move_to(&mut filler, &load)?;
+        move_to_page(&mut batch, &mut filler, &load)?;
     }
     Ok(filler.finish())
 }
 
-/// Consecutive records, of which at least the first waits for its blob.
-#[derive(Default)]
-struct Batch {
-    records: Vec<(Vec<u8>, Header, Content)>,
-    /// The size of their keys and values.
-    bytes: usize,
-}
-
-impl Batch {
-    fn add(&mut self, key: &[u8], header: Header, value: Content<&[u8]>) {
-        self.bytes += key.len() + value.len();
-        self.records.push((key.to_vec(), header, value.copied()));
-    }
-
-    fn is_full(&self) -> bool {
-        self.bytes >= BATCH_BYTES_MAX || self.records.len() >= BATCH_RECORDS_MAX
-    }
-
-    /// Loads the blobs and moves all records to the page. Returns `false` if the filler has ended the scan.
-    fn move_to<V: AsRef<[u8]>>(
-        &mut self,
-        filler: &mut PageFiller<'_>,
-        load: impl Fn(&[Position]) -> Result<Vec<V>, ReadFailure>,
-    ) -> Result<bool, ReadFailure> {
-        let Self { records, bytes } = std::mem::take(self);
-        if records.is_empty() {
-            return Ok(true);
-        }
-        let waiting = records.iter().filter(|(_, _, value)| matches!(value, Content::Blob { .. }));
-        let positions = Vec::from_iter(waiting.map(|(_, header, _)| header.position));
-        let loaded = load(&positions)?;
-        assert_eq!(loaded.len(), positions.len(), "the blobs would go to the wrong keys");
-        let mut loaded = loaded.iter();
-        filler.reserve(records.len(), bytes);
-        for (key, header, value) in &records {
-            let value = match value {
-                Content::Inline(value) => value,
-                Content::Blob { .. } => loaded.next().expect("each position has a value").as_ref(),
-            };
-            if !filler.push(header.list_item(key, value)) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
+/// Returns `false` if the filler has ended the scan.
+fn move_to_page<V: AsRef<[u8]>>(
+    batch: &mut ValueBatch,
+    filler: &mut PageFiller<'_>,
+    load: impl Fn(&[Position]) -> Result<Vec<V>, ReadFailure>,
+) -> Result<bool, ReadFailure> {
+    filler.reserve(batch.records(), batch.bytes());
+    batch.drain(load, |item| filler.push(item))
 }
 
 #[cfg(test)]
@@ -114,6 +65,7 @@ mod tests {
     use vaultdb_kv::ListQuery;
 
     use super::*;
+    use crate::state::record::Header;
 
     /// The revision of a key is its index plus one.
     type Store = Vec<(Vec<u8>, Vec<u8>)>;

@@ -19,7 +19,7 @@ use super::cleaning::Garbage;
 use super::compactions::{self, AutomaticCompactions};
 use super::retry::Retry;
 use super::scan::read_options;
-use super::{manifest, metadata, settings, staging, statistics};
+use super::{manifest, metadata, parallel_reads, settings, staging, statistics};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::EngineStats;
 use crate::engine::key_layout;
@@ -161,6 +161,13 @@ impl RocksEngine {
         let options = if may_wait { &self.read_options } else { &self.memory_only };
         let found = self.db.get_pinned_opt(key_layout::value_key(position), options)?;
         Ok(found.map(|value| Value::copy_from_slice(&value)))
+    }
+
+    pub(crate) fn values(&self, positions: &[Position]) -> Result<Vec<Option<Value>>, ReadFailure> {
+        let get = |key: &[u8], options| {
+            Ok(self.db.get_pinned_opt(key, &options)?.map(|value| Value::copy_from_slice(&value)))
+        };
+        parallel_reads::read_blobs(positions, get).into_iter().collect()
     }
 
     /// Writes `pending`, then `changes` with the metadata on which they are based, in one atomic step. Nothing else may be written

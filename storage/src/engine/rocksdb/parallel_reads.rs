@@ -8,6 +8,11 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rocksdb::ReadOptions;
+
+use crate::engine::key_layout;
+use crate::state::record::Position;
+
 /// A block takes about 10 µs from the page cache, and at least 50 µs from a fast SSD.
 const SLOW_READ: Duration = Duration::from_micros(50);
 /// One slow read proves little, because the thread may have lost its processor.
@@ -15,9 +20,24 @@ const SLOW_READS_MIN: usize = 3;
 const THREADS_MAX: usize = 8;
 /// A thread costs about as much to start as one read saves.
 const READS_PER_THREAD_MIN: usize = 4;
+/// The values of a listing would flood the block cache, but each of them needs the indexes of the files in there. RocksDB caches either
+/// all blocks of a read or none. So only a few reads fill the cache, which is enough to bring the indexes in.
+const READS_PER_CACHED_READ: usize = 8;
+
+/// Calls `get` with the key of each blob, and returns the results in that order.
+pub(crate) fn read_blobs<T: Send + Sync>(
+    positions: &[Position],
+    get: impl Fn(&[u8], ReadOptions) -> T + Sync,
+) -> Vec<T> {
+    read_all(positions.len(), |number| {
+        let mut options = ReadOptions::default();
+        options.fill_cache(number.is_multiple_of(READS_PER_CACHED_READ));
+        get(&key_layout::value_key(positions[number]), options)
+    })
+}
 
 /// Calls `read` for each number below `count`, and returns the results in that order.
-pub(super) fn read_all<T: Send + Sync>(count: usize, read: impl Fn(usize) -> T + Sync) -> Vec<T> {
+fn read_all<T: Send + Sync>(count: usize, read: impl Fn(usize) -> T + Sync) -> Vec<T> {
     let mut results = Vec::with_capacity(count);
     let mut slow_reads = 0;
     while results.len() < count && slow_reads < SLOW_READS_MIN {

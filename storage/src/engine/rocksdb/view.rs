@@ -1,6 +1,6 @@
 //! The database as of one moment.
 
-use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot, DB};
+use rocksdb::{DBPinnableSlice, Snapshot, DB};
 use vaultdb_kv::{KeyBounds, Lease, LeaseId, Revision};
 
 use super::{leases, parallel_reads, scan};
@@ -14,9 +14,6 @@ use crate::types::LogId;
 
 /// A range has up to some thousand records, so little is lost if its keys outside of an edge turn out to be more than these.
 const OUTSIDE_RECORDS_MAX: usize = 128;
-/// The values of a listing would flood the block cache, but each of them needs the indexes of the files in there. RocksDB caches either
-/// all blocks of a read or none. So only a few reads fill the cache, which is enough to bring the indexes in.
-const READS_PER_CACHED_READ: usize = 8;
 
 pub(crate) struct RocksView<'e> {
     db: &'e DB,
@@ -38,12 +35,8 @@ impl<'e> RocksView<'e> {
 
     /// Reads blobs, in the order of their positions in the list. A missing blob is damage.
     pub(crate) fn values(&self, positions: &[Position]) -> Result<Vec<DBPinnableSlice<'_>>, ReadFailure> {
-        let read = |number: usize| {
-            let mut options = ReadOptions::default();
-            options.fill_cache(number.is_multiple_of(READS_PER_CACHED_READ));
-            self.snapshot.get_pinned_opt(key_layout::value_key(positions[number]), options)
-        };
-        let found = parallel_reads::read_all(positions.len(), read);
+        let found =
+            parallel_reads::read_blobs(positions, |key, options| self.snapshot.get_pinned_opt(key, options));
         let require = |(found, position): (Result<Option<_>, rocksdb::Error>, &Position)| {
             Ok(found?.ok_or_else(|| StorageError::missing_value(position.revision))?)
         };
