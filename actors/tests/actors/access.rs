@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::tokens;
 use vaultdb_actors::tokens::TokenCheck::{BestEffort, Strict};
 use vaultdb_actors::{MemberOrder, NodeInfo, Options, System, WorkerHandle};

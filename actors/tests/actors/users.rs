@@ -5,7 +5,7 @@ use vaultdb_actors::tokens::TokenCheck::BestEffort;
 use vaultdb_actors::{tokens, users, ClusterStatus, WorkerHandle};
 use vaultdb_kit::clusters::{Cluster, Plan};
 use vaultdb_kv::users::{UserChange, UserOutcome, ROOT};
-use vaultdb_kv::{Grants, Need, Token, WriteError};
+use vaultdb_kv::{Grants, Need, Token};
 
 use crate::access::{secure, start, SECRET};
 use crate::common::{within, TestNode};

@@ -188,7 +188,15 @@ fn every_method_needs_its_grant() {
                     for error in errors(server, &client, &token, (method, path, &request)).await {
                         assert_eq!(error, expected, "{name}: {method} {request}");
                     }
-                    assert!(expected != DENIED || server.fake.commands_sent() == sent);
+                    if expected == DENIED {
+                        // The right to a lease depends on its keys, so it is decided when the command is applied.
+                        let names_lease =
+                            method.starts_with("Lease/") || request.to_string().contains("lease");
+                        assert!(
+                            names_lease || server.fake.commands_sent() == sent,
+                            "{name}: {method} {request}"
+                        );
+                    }
                 }
             }
         },

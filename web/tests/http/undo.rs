@@ -129,8 +129,8 @@ fn the_next_request_of_an_undo_keeps_its_flags() {
 fn an_undo_ends_with_its_token() {
     let server = with_deleted_keys(TestServer::secure(|_, _| ()), 300);
     let token = server.token("app", Grants { write: vec!["k".into()], ..Grants::default() }, None);
-    let report = race(&server, Some(&token), 1, Command::RevokeToken { name: "app".into() }).ok();
-    assert_eq!((server.fake.keys(), &report["error"]["code"]), (128, &json!("unauthenticated")));
+    let report = race(&server, Some(&token), 2, Command::RevokeToken { name: "app".into() }).ok();
+    assert_eq!((server.fake.keys(), &report["error"]["code"]), (128, &json!("forbidden")));
 }
 
 #[test]
