@@ -36,4 +36,5 @@ mod state_hash;
 mod store_model;
 mod summaries;
 mod usage;
+mod value_batches;
 mod views;
