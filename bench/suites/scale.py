@@ -68,7 +68,8 @@ class Run:
         self.wait_until(self.args.seconds * SNAPSHOT_SHARE)
         began = time.monotonic()
         file = Path(self.cluster.directory, "snapshot.db")
-        command = [Path(self.args.etcd).with_name("etcdctl"), "--endpoints", self.cluster.etcd_endpoint(0), "snapshot", "save", file]
+        etcdctl = str(Path(self.args.etcd).with_name("etcdctl"))
+        command = [etcdctl, "--endpoints", self.cluster.etcd_endpoint(0), "snapshot", "save", str(file)]
         subprocess.run(command, capture_output=True, timeout=STEP_SECONDS_MAX, check=True)
         file.unlink()
         return time.monotonic() - began
@@ -172,7 +173,8 @@ def main() -> None:
         "snapshot, s", "bytes written per byte", "disk per live byte", "verdict",
     ]
     rows = [row(nodes, name, report) for (nodes, name), report in reports.items()]
-    method = f"- {MEMBERS} members and the client on this machine; runs of {args.seconds} s with: {', '.join(args.disturb) or 'only writes'}"
+    disturbances = ", ".join(args.disturb) or "only writes"
+    method = f"- {MEMBERS} members and the client on this machine; runs of {args.seconds} s with: {disturbances}"
     script.publish(args, [*machine.describe(args.data), systems.describe(args), method, "", *table(head, rows)], reports)
 
 
