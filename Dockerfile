@@ -5,7 +5,7 @@
 # every stage.
 
 # The version is that of rust-toolchain.toml.
-ARG BUILD_IMAGE=rust:1.95.0-bookworm
+ARG BUILD_IMAGE=rust:1.100.1-bookworm
 
 # The workspace without its code. Docker keeps the layer of the compiled dependencies while this stage has the same result.
 # A cache mount would need BuildKit, and Cargo would trust the times of files from another checkout.

@@ -16,9 +16,6 @@ updates:
     ignore:
       # Consensus depends on details of this release, so a person reads the changelog before each update.
       - dependency-name: openraft*
-      # The client's public `Moment` holds a type of jiff 0.2.
-      - dependency-name: jiff
-        versions: [">= 0.3"]
     commit-message:
       prefix: build
 

@@ -24,19 +24,13 @@ describe_workspace() {
 
 entry_for() { echo "dependencies-$1@$({ describe_toolchain; describe_build_scripts; describe_workspace; } | digest)"; }
 
-# units_in DIRECTORY: prints NAME-HASH for each compilation of a package that the lock file takes from a registry.
+# units_in DIRECTORY: prints the folder build/NAME/HASH of each compilation of a package that the lock file takes from a registry.
 units_in() {
-    find "$1/.fingerprint" -mindepth 1 -maxdepth 1 -printf '%f\n' | LC_ALL=C sort | awk -F '"' '
+    find "$1/build" -mindepth 2 -maxdepth 2 -printf 'build/%P\n' | LC_ALL=C sort | awk -F '["/]' '
         FILENAME == "Cargo.lock" { if (/^name = /) name = $2; else if (/^source = /) is_dependency[name] = 1; next }
-        { name = $0; sub(/-[0-9a-f]+$/, "", name); if (name in is_dependency) print }
+        $2 in is_dependency
     ' Cargo.lock -
 }
-
-# files_of_units DIRECTORY: Cargo puts the hash of a unit into the name of each of its files.
-files_of_units() (
-    cd "$1"
-    find .fingerprint build deps -mindepth 1 -maxdepth 1 | grep --fixed-strings --file <(grep -o -- '-[0-9a-f]*$' "$UNITS_FILE")
-)
 
 restore() {
     local directory="$TARGET/$1" entry unpacked
@@ -58,22 +52,21 @@ restore() {
 }
 
 save() (
-    local entry="$1" folder directory units files
+    local entry="$1" folder directory units
     folder="${entry#dependencies-}"
     folder="${folder%@*}"
     directory="$TARGET/$folder"
-    [ -d "$directory/.fingerprint" ] || return 0
+    [ -d "$directory/build" ] || return 0
     # The lock file or a compiler may have changed during the run.
     [ "$(entry_for "$folder")" = "$entry" ] || return 0
     # Cargo holds this lock during a build.
-    exec 9>>"$directory/.cargo-lock"
+    exec 9>>"$directory/.cargo-build-lock"
     flock 9
     units="$(units_in "$directory")"
     [ -n "$units" ] || return 0
     if cache_has "$entry" && [ "$(cat "$directory/$UNITS_FILE" 2>/dev/null)" = "$units" ]; then return 0; fi
     echo "$units" >"$directory/$UNITS_FILE"
-    files="$(files_of_units "$directory")"
-    cache_store "$entry" "$directory" <<<"$UNITS_FILE"$'\n'"$files"
+    cache_store "$entry" "$directory" <<<"$UNITS_FILE"$'\n'"$units"
 )
 
 case "${1:-}" in

@@ -138,13 +138,12 @@ impl ContinuousBackup {
         let machine_credentials = self.machine_credentials;
         let data_dir = self.data_dir.clone();
         let open = move |is_new: bool| {
-            if let (false, Location::Directory(path), Some(data_dir)) = (is_own_flag, &location, &data_dir) {
-                if matches!((path.canonicalize(), data_dir.canonicalize()), (Ok(path), Ok(data)) if path.starts_with(&data))
-                {
-                    return Err(ArchiveError::Setting(format!(
-                        "{location} is in the data directory: choose another backup_to"
-                    )));
-                }
+            if let (false, Location::Directory(path), Some(data_dir)) = (is_own_flag, &location, &data_dir)
+                && matches!((path.canonicalize(), data_dir.canonicalize()), (Ok(path), Ok(data)) if path.starts_with(&data))
+            {
+                return Err(ArchiveError::Setting(format!(
+                    "{location} is in the data directory: choose another backup_to"
+                )));
             }
             Archive::open(
                 &location,

@@ -18,11 +18,14 @@ const SECRET_FLAGS: [(&str, &str); 2] = [("join-token", JOIN_TOKEN_VARIABLE), ("
 /// Keeps the place of `--token` among the arguments.
 const HIDDEN_TOKEN: &str = "--token=(hidden)";
 
-/// The arguments as the user gave them. It removes the token from the environment, so it must precede all threads.
-pub fn take_args() -> Vec<OsString> {
-    let token = env::var_os(TOKEN_VARIABLE);
-    env::remove_var(TOKEN_VARIABLE);
-    with_token(env::args_os().collect(), token)
+/// Returns the arguments as the user gave them.
+pub fn given_args() -> Vec<OsString> {
+    with_token(env::args_os().collect(), env::var_os(TOKEN_VARIABLE))
+}
+
+/// Keeps a child from inheriting the value of `--token`.
+pub fn withhold_token(child: &mut Command) {
+    child.env_remove(TOKEN_VARIABLE);
 }
 
 fn with_token(mut args: Vec<OsString>, token: Option<OsString>) -> Vec<OsString> {

@@ -43,7 +43,7 @@ mod stderr_queue;
 use std::io::Write;
 
 use commands::Command;
-use hidden_args::{hide_tokens, take_args};
+use hidden_args::{given_args, hide_tokens};
 use rustix::fs::Mode;
 
 /// Runs the command that the arguments of the process name, and exits with its code.
@@ -53,7 +53,7 @@ pub fn run() {
         return;
     }
     memory::tune_allocator();
-    let result = Command::parse(take_args(), std::env::vars_os()).and_then(|command| {
+    let result = Command::parse(given_args(), std::env::vars_os()).and_then(|command| {
         if !command.has_etcd_flags() {
             hide_tokens();
         }

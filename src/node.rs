@@ -170,10 +170,10 @@ async fn serve(
 /// waits here for the cluster secret.
 async fn prepare_directory(mode: Mode, config: &Config) -> Result<Option<Security>, Failure> {
     let security = Security::load(mode, config).await?;
-    if let Some(data_dir) = config.disk_dir() {
-        if let Err(error) = make_room_to_start(&data_dir, &disk_settings(config)) {
-            log::warn!("disk: cannot release a part of the ballast file: {error}");
-        }
+    if let Some(data_dir) = config.disk_dir()
+        && let Err(error) = make_room_to_start(&data_dir, &disk_settings(config))
+    {
+        log::warn!("disk: cannot release a part of the ballast file: {error}");
     }
     Security::save(security.as_ref(), config).await?;
     Ok(security)

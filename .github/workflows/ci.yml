@@ -56,11 +56,6 @@ jobs:
           rustup toolchain install "$version" --profile minimal --no-self-update
           make install-deps
           cargo "+$version" check --locked --all-targets
-      - name: Check the client with the older Rust that it allows
-        run: |
-          version="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' client/Cargo.toml)"
-          rustup toolchain install "$version" --profile minimal --no-self-update
-          cargo "+$version" check --locked --package vaultdb-client
 
   # A new advisory is no fault of a change, so pushes and pull requests do not run this. deny.toml has the exceptions.
   advisories:

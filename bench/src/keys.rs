@@ -52,7 +52,7 @@ impl Keys {
 
     /// Distinct keys for one request, at most as many as there are. Only the first is random; the others are spread
     /// evenly over the key space.
-    pub fn draw_many(&mut self, pairs: usize) -> impl Iterator<Item = u64> {
+    pub fn draw_many(&mut self, pairs: usize) -> impl Iterator<Item = u64> + use<> {
         let (first, count) = (self.draw(), self.count);
         let stride = (count / pairs as u64).max(1);
         (0..pairs as u64).map(move |number| (first + number * stride) % count)

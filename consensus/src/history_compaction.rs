@@ -150,12 +150,12 @@ impl Limits {
         // Without any room, the values that the events have replaced count as well. So deleting keys frees their space.
         let has_no_room = self.space.bytes_max <= SHARE_BYTES_MIN;
         let freed_from = if has_no_room { Some(oldest) } else { self.space.deleted_from };
-        if let Some(from) = freed_from {
-            if history.holds_more(from.max(oldest), SHARE_BYTES_MIN)? {
-                // A compaction keeps the events of its own revision. If those are large, an empty revision must follow them.
-                let is_last_large = history.holds_more(current, SHARE_BYTES_MIN)?;
-                return Ok(if is_last_large { current + 1 } else { current });
-            }
+        if let Some(from) = freed_from
+            && history.holds_more(from.max(oldest), SHARE_BYTES_MIN)?
+        {
+            // A compaction keeps the events of its own revision. If those are large, an empty revision must follow them.
+            let is_last_large = history.holds_more(current, SHARE_BYTES_MIN)?;
+            return Ok(if is_last_large { current + 1 } else { current });
         }
         by_size(history, self.space.bytes_max)
     }

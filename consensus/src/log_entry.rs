@@ -184,8 +184,7 @@ impl Payload for LogPayload {
 /// Appends the format byte and the encoding of `value`.
 pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
     out.push(FORMAT);
-    let buffer = std::mem::take(out);
-    *out = postcard::to_extend(value, buffer).expect("encoding plain data into memory cannot fail");
+    postcard::serialize_with_flavor(value, out).expect("encoding plain data into memory cannot fail");
 }
 
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {

@@ -208,7 +208,10 @@ mod tests {
     use crate::backlog::STREAM_BYTES;
 
     /// The client sends empty frames without end.
-    fn connect(pool: &Rc<Pool>, answers: DuplexStream) -> PacedIo<impl AsyncRead + AsyncWrite + Unpin> {
+    fn connect(
+        pool: &Rc<Pool>,
+        answers: DuplexStream,
+    ) -> PacedIo<impl AsyncRead + AsyncWrite + Unpin + use<>> {
         let mut io = PacedIo::new(join(repeat(0), answers), Intake::new(pool.clone()));
         assert!(io.read_exact(&mut [0; PREFACE.len()]).now_or_never().is_some());
         io

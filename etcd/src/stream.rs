@@ -59,7 +59,7 @@ pub(crate) fn answer(
     Ok(AnswerBody::Stream(call.wire, call.client.outbox.clone(), messages.boxed_local()))
 }
 
-pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
+pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + use<> {
     let worker = call.worker.clone();
     let caller = call.caller.clone();
     let requires_leader = call.requires_leader;

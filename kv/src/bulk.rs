@@ -239,7 +239,7 @@ mod tests {
         #[test]
         fn a_step_is_never_divided(changes in changes()) {
             let mut batch = Batch::default();
-            let steps = changes.chunks_exact(2).take_while(|step| batch.try_add(step)).count();
+            let steps = changes.as_chunks::<2>().0.iter().take_while(|step| batch.try_add(*step)).count();
             prop_assert!(batch.changes() == &changes[..2 * steps]);
         }
 

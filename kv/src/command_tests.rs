@@ -24,35 +24,35 @@ fn only_sets_grow() {
 fn the_encoding_does_not_change() {
     let key = Key::new("k").expect("key");
     let set = Command::Set { pairs: vec![(key.clone(), Value::from_static(b"v"))] };
-    assert_eq!(postcard::to_stdvec(&set).expect("encode"), [0, 1, 1, b'k', 1, b'v']);
+    assert_eq!(postcard::to_vec(&set).expect("encode"), [0, 1, 1, b'k', 1, b'v']);
     let delete = Command::Delete { key };
-    assert_eq!(postcard::to_stdvec(&delete).expect("encode"), [1, 1, b'k']);
+    assert_eq!(postcard::to_vec(&delete).expect("encode"), [1, 1, b'k']);
     let register = Command::RegisterNode {
         name: "n".into(),
         instance: None,
         addr: MemberAddr { raft: "r:1".into(), http: "h:1".into() },
     };
     assert_eq!(
-        postcard::to_stdvec(&register).expect("encode"),
+        postcard::to_vec(&register).expect("encode"),
         [2, 1, b'n', 0, 3, b'r', b':', b'1', 3, b'h', b':', b'1']
     );
     let write = Write::Delete { key: Key::new("k").expect("key") };
     let conditions = vec![Condition::Revisions(vec![5]), Condition::Absent];
     let conditional = Command::ConditionalWrite(Box::new(ConditionalWrite::new(write, conditions, None)));
-    assert_eq!(postcard::to_stdvec(&conditional).expect("encode"), [3, 1, 1, b'k', 2, 0, 1, 5, 3, 0]);
+    assert_eq!(postcard::to_vec(&conditional).expect("encode"), [3, 1, 1, b'k', 2, 0, 1, 5, 3, 0]);
     let write = Write::Set { pairs: vec![] };
     let name = IdempotencyKey::new("id").expect("visible");
     let conditional = Command::ConditionalWrite(Box::new(ConditionalWrite::new(write, vec![], Some(name))));
-    let bytes = postcard::to_stdvec(&conditional).expect("encode");
+    let bytes = postcard::to_vec(&conditional).expect("encode");
     assert_eq!(bytes[..7], [3, 0, 0, 0, 1, 2, b'i']);
     // 32 bytes of the fingerprint, then the leader's time.
     assert_eq!((bytes.len(), bytes[40]), (41, 0));
     let advance = Command::AdvanceRevision { by: 5 };
-    assert_eq!(postcard::to_stdvec(&advance).expect("encode"), [4, 5]);
+    assert_eq!(postcard::to_vec(&advance).expect("encode"), [4, 5]);
     let raise = Command::RaiseVersion { to: 2 };
-    assert_eq!(postcard::to_stdvec(&raise).expect("encode"), [5, 2]);
-    assert_eq!(postcard::to_stdvec(&Command::NoteTime { unix_ms: 7 }).expect("encode"), [13, 7]);
-    assert_eq!(postcard::to_stdvec(&Command::ExpireHistory { revision: 7 }).expect("encode"), [15, 7]);
+    assert_eq!(postcard::to_vec(&raise).expect("encode"), [5, 2]);
+    assert_eq!(postcard::to_vec(&Command::NoteTime { unix_ms: 7 }).expect("encode"), [13, 7]);
+    assert_eq!(postcard::to_vec(&Command::ExpireHistory { revision: 7 }).expect("encode"), [15, 7]);
 }
 
 #[test]
@@ -61,12 +61,12 @@ fn the_encoding_of_tokens_does_not_change() {
     let token = Token { name: "n".into(), hash: [7; 32], grants, expires_ms: Some(3) };
     let create = Command::CreateToken { token: token.into(), now_ms: 5 };
     let expected = [&[6, 1, b'n'], &[7; 32][..], &[1, 1, b'r', 0, 0, 1, 0, 1, 3, 5]].concat();
-    assert_eq!(postcard::to_stdvec(&create).expect("encode"), expected);
+    assert_eq!(postcard::to_vec(&create).expect("encode"), expected);
     let revoke = Command::RevokeToken { name: "n".into() };
-    assert_eq!(postcard::to_stdvec(&revoke).expect("encode"), [7, 1, b'n']);
+    assert_eq!(postcard::to_vec(&revoke).expect("encode"), [7, 1, b'n']);
     use TokenOutcome::{Created, NameTaken, NotFound, Revoked, TooMany};
     for (number, outcome) in (0..).zip([Created, NameTaken, TooMany, Revoked, NotFound]) {
-        assert_eq!(postcard::to_stdvec(&ApplyResult::Token(outcome)).expect("encode"), [6, number]);
+        assert_eq!(postcard::to_vec(&ApplyResult::Token(outcome)).expect("encode"), [6, number]);
     }
 }
 
@@ -86,7 +86,7 @@ fn the_encoding_of_leases_does_not_change() {
         (Command::RevokeLease { id }, &[11, 6]),
         (Command::UpdateLeases { term: 2, updates }, &[12, 2, 1, 9, 6, 1, 1, 1]),
     ] {
-        assert_eq!(postcard::to_stdvec(&command).expect("encode"), expected);
+        assert_eq!(postcard::to_vec(&command).expect("encode"), expected);
         assert_eq!(postcard::from_bytes(expected), Ok(command));
     }
 }
@@ -95,7 +95,7 @@ fn the_encoding_of_leases_does_not_change() {
 #[test]
 fn invalid_commands_are_not_decoded() {
     fn encoded(command: impl Serialize) -> Vec<u8> {
-        postcard::to_stdvec(&command).expect("encode")
+        postcard::to_vec(&command).expect("encode")
     }
     let pair = |key: usize, value: usize| ("k".repeat(key), "v".repeat(value));
     let delete = |revisions: usize, conditions: usize, key: &str| {

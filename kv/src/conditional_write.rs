@@ -116,7 +116,7 @@ impl IdempotencyKey {
     /// Returns the key for one write of a request that takes several. `step` describes that write.
     #[must_use]
     pub fn derive(&self, step: &impl Serialize) -> Self {
-        let named = postcard::to_stdvec(&(self, step)).expect("writing to a vector cannot fail");
+        let named = postcard::to_vec(&(self, step)).expect("writing to a vector cannot fail");
         Self(Sha256::of(named)[..16].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
@@ -152,7 +152,7 @@ impl Fingerprint {
             }
             Write::Txn(txn) => {
                 hash.number(2);
-                hash.bytes(&postcard::to_stdvec(txn).expect("writing to a vector cannot fail"));
+                hash.bytes(&postcard::to_vec(txn).expect("writing to a vector cannot fail"));
             }
             // The cluster version may rise between two attempts of a request, so both grants count as the same.
             Write::GrantLease(terms) | Write::GrantImplicitLease(terms) => {

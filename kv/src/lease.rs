@@ -261,8 +261,7 @@ mod tests {
 
     #[test]
     fn states_of_earlier_releases_are_decoded() {
-        let decode =
-            |is_ending: bool| postcard::from_bytes(&postcard::to_stdvec(&is_ending).expect("encode"));
+        let decode = |is_ending: bool| postcard::from_bytes(&postcard::to_vec(&is_ending).expect("encode"));
         assert_eq!([false, true].map(decode), [Ok(LeaseState::Explicit), Ok(LeaseState::Ending)]);
     }
 

@@ -245,7 +245,7 @@ mod tests {
             let refusal = check_address(&text).expect_err(&text).to_string();
             assert!(refusal.bytes().all(|b| b == b' ' || b.is_ascii_graphic()), "{refusal:?}");
             let stored = MemberAddr { raft: text.clone(), http: text };
-            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&stored).expect("encoded")), Ok(stored));
+            assert_eq!(postcard::from_bytes(&postcard::to_vec(&stored).expect("encoded")), Ok(stored));
         }
         assert!(check_node_name("a\x1b[2J").is_err_and(|error| error.to_string().contains(r"a\u{1b}[2J")));
     }

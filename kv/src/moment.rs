@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::civil::{Date, Time};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use crate::key::Revision;
 use crate::text::trim;
@@ -78,7 +78,7 @@ impl fmt::Display for Moment {
 ///
 /// # Errors
 /// A sentence for the user.
-pub fn parse_typed(text: &str, now: &Zoned) -> Result<Moment, String> {
+pub fn parse_typed(text: &str, now: &ZonedDateTime) -> Result<Moment, String> {
     let text = trim(text);
     let age = duration_in(text);
     let local = |_| match read_duration(&age) {
@@ -113,7 +113,7 @@ fn duration_in(text: &str) -> String {
     }
 }
 
-fn in_the_future(now: &Zoned) -> String {
+fn in_the_future(now: &ZonedDateTime) -> String {
     format!(
         "this is in the future; for an earlier day, give the date, as in '{}', or write 'yesterday {}'",
         now.strftime("%F %R"),
@@ -122,7 +122,7 @@ fn in_the_future(now: &Zoned) -> String {
 }
 
 /// Reads a local time. `text` is in lower case.
-fn local_time(text: &str, now: &Zoned) -> Result<Timestamp, String> {
+fn local_time(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     if text.starts_with("in ") || text.starts_with("tomorrow") || text.ends_with(" from now") {
         return Err(in_the_future(now));
     }
@@ -161,16 +161,15 @@ mod tests {
     use super::*;
 
     /// At 15:00 in central Europe, on the day when summer time ends.
-    fn now() -> Zoned {
+    fn now() -> ZonedDateTime {
         let zone = parse_time_zone("Europe/Berlin").expect("a zone");
-        "2026-10-25T14:00Z".parse::<Timestamp>().expect("a time").to_zoned(zone)
+        "2026-10-25T14:00Z".parse::<Timestamp>().expect("a time").to_zoned_datetime(zone)
     }
 
     fn parse(text: &str) -> Result<String, String> {
         parse_typed(text, &now()).map(|moment| moment.to_string())
     }
 
-    /// jiff 1.0.1 corrects the parsing of such times, and this crate has an earlier version.
     #[test]
     fn times_at_the_ends_of_the_calendar_are_refused() {
         for day in ["9999-12-30", "9999-12-31", "-009999-01-01", "-009999-01-02"] {

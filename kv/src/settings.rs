@@ -403,7 +403,7 @@ mod tests {
     #[test]
     fn the_encoding_does_not_change_and_has_a_limit() {
         let encode = |change: SettingsChange| {
-            postcard::to_stdvec(&Command::ChangeSettings(change.into())).expect("encode")
+            postcard::to_vec(&Command::ChangeSettings(change.into())).expect("encode")
         };
         assert_eq!(encode(set(Some(9))), [17, 0, 1, 6, 1, 4, 9]);
         assert_eq!(encode(starts("a", Some(9), "a")), [17, 1, 1, b'a', 1, 6, 4, 9, 1, 1, b'a']);

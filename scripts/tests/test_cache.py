@@ -15,7 +15,7 @@ MANIFEST = """
 [package]
 name = "vaultdb-kv"
 version = "0.1.0"
-edition = "2021"
+edition = "2024"
 [[bin]]
 name = "vaultdb"
 path = "src/main.rs"
@@ -58,7 +58,7 @@ class Workspaces(unittest.TestCase):
         self.checkouts = 0
         for version in ("1.0.0", "1.0.1"):
             library = self.folder / "registry" / version
-            write(library / "Cargo.toml", f'[package]\nname = "library"\nversion = "{version}"\nedition = "2021"\n')
+            write(library / "Cargo.toml", f'[package]\nname = "library"\nversion = "{version}"\nedition = "2024"\n')
             write(library / "src/lib.rs", f'pub const VERSION: &str = "{version}";')
             write(library / ".cargo-checksum.json", '{"files": {}}')
         for name in COPIED:
@@ -108,7 +108,7 @@ class Dependencies(Workspaces):
 
     def is_served(self, checkout, **variables):
         self.run_in(checkout, SCRIPT, "restore", "debug", **variables)
-        return (checkout / "target/debug/deps").exists()
+        return (checkout / "target/debug/build").exists()
 
     def test_a_second_checkout_compiles_only_the_workspace(self):
         self.assertEqual(self.build(self.check_out()), ["library", "vaultdb-kv"])

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use vaultdb_archive::read::Target;
 use vaultdb_kv::moment::parse_typed;
 pub use vaultdb_kv::moment::MOMENT_HELP;
@@ -13,7 +13,7 @@ use vaultdb_kv::{Moment, Revision};
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
 
 pub fn parse_moment(text: &str) -> Result<Moment, String> {
-    parse_typed(text, &Zoned::now())
+    parse_typed(text, &ZonedDateTime::now())
 }
 
 /// What to read from an archive. An age counts back from `now_ms`.
@@ -29,7 +29,10 @@ pub fn target_of(moment: Option<Moment>, now_ms: u64) -> Target {
 /// A line that tells which revision a time has meant.
 pub fn describe_choice(time_ms: u64, revision: Revision) -> String {
     let time = Timestamp::from_millisecond(time_ms.cast_signed()).unwrap_or(Timestamp::MAX);
-    format!("{} is revision {revision}\n", time.to_zoned(TimeZone::system()).strftime("%F %T%.3f %:z"))
+    format!(
+        "{} is revision {revision}\n",
+        time.to_zoned_datetime(TimeZone::system()).strftime("%F %T%.3f %:z")
+    )
 }
 
 /// `node_ms` is what the clock of a node showed while that of this machine went through `own_ms`.

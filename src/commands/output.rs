@@ -168,7 +168,7 @@ pub fn count_keys(keys: u64) -> String {
 /// In the time zone of this machine, as `--from` and `--to` take it.
 pub fn show_time(unix_ms: u64) -> String {
     let time = Timestamp::from_millisecond(unix_ms.cast_signed()).unwrap_or(Timestamp::MAX);
-    time.to_zoned(TimeZone::system()).strftime("%F %T").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%F %T").to_string()
 }
 
 /// A key as it is, or in quotes with escapes if it could break the line, or control or mislead a terminal.

@@ -228,7 +228,7 @@ fn item_named(key: Vec<u8>) -> Item {
 }
 
 /// Returns the separators that could follow a prefix that ends within a name. `tenant-` does, because `tenant-$ID` may lack its variable.
-fn missing_separators(prefix: &[u8]) -> impl Iterator<Item = &'static str> {
+fn missing_separators(prefix: &[u8]) -> impl Iterator<Item = &'static str> + use<> {
     let ends_in_name = prefix.last().is_some_and(|last| !last.is_ascii_punctuation() || b"-_".contains(last));
     let uses_colons = prefix.contains(&b':');
     ["/"].into_iter().chain(uses_colons.then_some(":")).filter(move |_| ends_in_name)

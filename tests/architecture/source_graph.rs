@@ -367,11 +367,11 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
     }
 
     fn visit_item_impl(&mut self, item: &'ast syn::ItemImpl) {
-        if item.trait_.is_none() {
-            if let syn::Type::Path(path) = &*item.self_ty {
-                let name = path.path.segments.last().expect("a type").ident.to_string();
-                self.file().implemented.insert(name);
-            }
+        if item.trait_.is_none()
+            && let syn::Type::Path(path) = &*item.self_ty
+        {
+            let name = path.path.segments.last().expect("a type").ident.to_string();
+            self.file().implemented.insert(name);
         }
         visit::visit_item_impl(self, item);
     }

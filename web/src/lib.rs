@@ -70,7 +70,7 @@ pub struct ServerHandle {
 impl ServerHandle {
     /// Begins to stop the server, even if the returned future is dropped. The future resolves when the server has stopped. A graceful stop
     /// first completes the requests in flight.
-    pub fn stop(&self, graceful: bool) -> impl Future<Output = ()> {
+    pub fn stop(&self, graceful: bool) -> impl Future<Output = ()> + use<> {
         self.stop.send();
         self.server.stop(graceful)
     }
@@ -146,17 +146,20 @@ fn serve_connections(
 }
 
 /// Builds the HTTP/1 service that decodes the requests of a connection and passes them to `serve`.
-fn http_service<F: Future<Output = ServiceResponse> + 'static>(
+fn http_service<
+    F: Future<Output = ServiceResponse> + 'static,
+    S: Fn(ServiceRequest) -> F + Clone + 'static,
+>(
     stop: StopSignal,
     options: &WebOptions,
-    serve: impl Fn(ServiceRequest) -> F + Clone + 'static,
+    serve: S,
 ) -> impl ServiceFactory<
     (Connection, Option<SocketAddr>),
     Config = (),
     Response = (),
     Error = DispatchError,
     InitError = (),
-> {
+> + use<F, S> {
     // The application has no routes of its own, because `Router` finds them in the table of `route.rs`.
     let app = App::new().default_service(fn_service(move |request| serve(request).map(Ok)));
     let app =

@@ -124,7 +124,7 @@ impl Backup {
         worker: &WorkerHandle,
         timeout: Duration,
         padding: Padding,
-    ) -> Result<impl Stream<Item = io::Result<Bytes>>, Overload> {
+    ) -> Result<impl Stream<Item = io::Result<Bytes>> + use<>, Overload> {
         let credentials = self.credentials.take();
         if credentials.is_none() && worker.state().options.cluster_secrets.is_some() {
             self.header.omitted = Some(BackupHeader::NO_CREDENTIALS.into());
@@ -147,7 +147,7 @@ impl Backup {
         mut self,
         worker: &WorkerHandle,
         timeout: Duration,
-    ) -> Result<(impl Stream<Item = io::Result<BackupPart>>, BlobReader), Overload> {
+    ) -> Result<(impl Stream<Item = io::Result<BackupPart>> + use<>, BlobReader), Overload> {
         self.keys.query.omits_blobs = true;
         let streamed = Arc::new(self.keys.register(worker, &self.listing)?);
         let parts = self.read(worker, streamed.clone(), &Pipeline::of(worker), timeout);

@@ -49,7 +49,7 @@ impl PageStream {
         listing: &Listing,
         first: Page,
         timeout: Duration,
-    ) -> Result<impl Stream<Item = io::Result<Page>>, Overload> {
+    ) -> Result<impl Stream<Item = io::Result<Page>> + use<>, Overload> {
         let streamed = self.register(worker, listing)?;
         Ok(self.pages_of(worker, streamed.into(), first, PAGE_BYTES, timeout))
     }
@@ -72,7 +72,7 @@ impl PageStream {
         first: Page,
         page_bytes: usize,
         timeout: Duration,
-    ) -> impl Stream<Item = io::Result<Page>> {
+    ) -> impl Stream<Item = io::Result<Page>> + use<> {
         let state = (self, worker.clone(), streamed, Next::Page(first));
         try_unfold(state, move |(mut stream, worker, streamed, next)| async move {
             let page = match next {

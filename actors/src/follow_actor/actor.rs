@@ -206,7 +206,7 @@ async fn report_phases(standby: &Standby, epoch: u64, phase: &mut Phase) {
 
 async fn follow(standby: &Standby, audit: &Audit, state: &FollowState) -> Infallible {
     let Some(following) = state.following.as_ref().filter(|following| following.pause.is_none()) else {
-        return pending().await;
+        pending().await
     };
     tokio::select! {
         never = poll_revision(standby, &following.source) => never,
@@ -266,10 +266,10 @@ async fn ask_revision(
     connection: &mut Option<Connection>,
     turn: &Cell<usize>,
 ) -> Result<SourceHead, Failure> {
-    if let Some(open) = connection {
-        if let Ok(head) = open.head().await {
-            return Ok(head);
-        }
+    if let Some(open) = connection
+        && let Ok(head) = open.head().await
+    {
+        return Ok(head);
     }
     *connection = None;
     Ok(connection.insert(standby.dial(source, turn).await?).first_head.clone())

@@ -43,7 +43,7 @@ struct Settled {
 pub(super) async fn keep_equal(session: Session<'_>) -> Infallible {
     let Session { standby, source, .. } = session;
     if standby.replica.store().follow().taken().is_none() {
-        return pending().await;
+        pending().await
     }
     while standby.replica.store().follow().check_readable().is_err() {
         sleep(COPY_POLL).await;
@@ -55,10 +55,10 @@ pub(super) async fn keep_equal(session: Session<'_>) -> Infallible {
             Err(failure) => failure,
         };
         // One lost connection is no problem: members of the source restart.
-        if session.failures.replace(session.failures.get().saturating_add(1)) > 0 {
-            if let Err(unreported) = note_problem(&session, &failure).await {
-                log::debug!("cannot report a failure of taking credentials: {unreported}");
-            }
+        if session.failures.replace(session.failures.get().saturating_add(1)) > 0
+            && let Err(unreported) = note_problem(&session, &failure).await
+        {
+            log::debug!("cannot report a failure of taking credentials: {unreported}");
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -155,10 +155,10 @@ async fn send(sender: &Sender, batch: Batch) -> Outcomes {
     }
     let count = batch.commands.len();
     let delivered = Delivered::default();
-    if let Ok(request) = sender.raft.send(Propose { batch, delivered: delivered.clone() }) {
-        if let Ok(outcomes) = request.await {
-            return outcomes;
-        }
+    if let Ok(request) = sender.raft.send(Propose { batch, delivered: delivered.clone() })
+        && let Ok(outcomes) = request.await
+    {
+        return outcomes;
     }
     let error = match delivered.get() {
         true => ProposeError::Unknown { reason: "the raft node actor failed".into() },

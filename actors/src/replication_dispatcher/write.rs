@@ -97,7 +97,7 @@ impl PendingWrite {
     /// Must be called before the write is sent; `false` if the caller gave up.
     pub fn mark_sent(&self) -> bool {
         self.state
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |state| {
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |state| {
                 matches!(state, QUEUED | REFUSED).then_some(SENT)
             })
             .is_ok()

@@ -10,7 +10,7 @@ use crate::object::Folder;
 
 pub(super) fn time(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::system()).strftime("%FT%T%.3f%:z").to_string()
+    time.unwrap_or(Timestamp::MAX).to_zoned_datetime(TimeZone::system()).strftime("%FT%T%.3f%:z").to_string()
 }
 
 impl Point {

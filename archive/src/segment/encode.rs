@@ -71,7 +71,7 @@ impl SegmentEncoder {
         if self.entries.len() >= FRAME_BYTES {
             self.end_frame();
         }
-        postcard::to_io(entry, &mut self.entries)
+        postcard::serialize_with_flavor(entry, &mut self.entries)
             .expect("entries can be encoded, and the output is in memory");
     }
 

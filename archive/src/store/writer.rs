@@ -177,7 +177,7 @@ impl Upload {
         store.put(&path, payload).await.map(drop)
     }
 
-    fn is_listed(&self) -> impl Future<Output = Result<bool, Error>> {
+    fn is_listed(&self) -> impl Future<Output = Result<bool, Error>> + use<> {
         let object = self.object;
         let names = self.archive.names(&self.cluster_id, object.folder(), object.revision);
         names.try_any(move |found| ready(Object { bytes: object.bytes, ..found } == object))

@@ -194,10 +194,10 @@ pub async fn leave(context: &Context, deadline: Instant) {
         return;
     }
     // Another node may have been elected while the voters were asked.
-    if let Some(successor) = best_successor(context, deadline).await.filter(|_| context.is_leader()) {
-        if let Err(e) = transfer_leadership(context, successor, deadline).await {
-            log::warn!("cannot transfer leadership: {e}");
-        }
+    if let Some(successor) = best_successor(context, deadline).await.filter(|_| context.is_leader())
+        && let Err(e) = transfer_leadership(context, successor, deadline).await
+    {
+        log::warn!("cannot transfer leadership: {e}");
     }
 }
 

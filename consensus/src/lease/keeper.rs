@@ -112,11 +112,11 @@ impl LeaseKeeper {
         loop {
             let next = self.context.tick(TICK);
             let is_needed = self.context.is_leader() && self.context.store.leases().count() > 0;
-            if !is_needed || self.read_index.get_as_leader(ReadOnlyOption::Quorum).await.is_ok() {
-                if let Some(mut state) = self.state() {
-                    state.clock.confirm(Instant::now());
-                    self.ticked.notify_one();
-                }
+            if (!is_needed || self.read_index.get_as_leader(ReadOnlyOption::Quorum).await.is_ok())
+                && let Some(mut state) = self.state()
+            {
+                state.clock.confirm(Instant::now());
+                self.ticked.notify_one();
             }
             next.await;
         }

@@ -224,7 +224,7 @@ fn lag_error(peers: &PeerTable, to: NodeId) -> RPCError<TypeConfig> {
 
 impl Peer {
     /// Sends a request over the control connection, even if this is the client for entries.
-    fn call_control(&self, request: Request) -> impl Future<Output = Result<Response, CallError>> {
+    fn call_control(&self, request: Request) -> impl Future<Output = Result<Response, CallError>> + use<> {
         self.network.connections.get(self.to, &self.addr, Traffic::Control).call(request)
     }
 

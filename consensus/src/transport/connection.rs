@@ -111,10 +111,7 @@ impl PeerConnection {
     }
 
     /// Queues the request at once; the future only waits for the answer.
-    pub fn call(
-        &self,
-        request: Request,
-    ) -> impl Future<Output = Result<Response, CallError>> + Send + 'static {
+    pub fn call(&self, request: Request) -> impl Future<Output = Result<Response, CallError>> + Send + use<> {
         let (answer, answered) = oneshot::channel();
         let due = self.faults.due(self.to);
         let heartbeat_at = matches!(request, Request::Heartbeat(_)).then(StdInstant::now);

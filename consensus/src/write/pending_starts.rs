@@ -11,7 +11,7 @@ pub struct PendingStarts(Arc<()>);
 
 impl PendingStarts {
     /// If the batch has a start, that is pending until the result is dropped.
-    pub fn note(&self, batch: &[SharedCommand]) -> Option<impl Send + 'static> {
+    pub fn note(&self, batch: &[SharedCommand]) -> Option<impl Send + use<>> {
         let is_start = |command: &SharedCommand| matches!(&*command.inner, Command::Follow(follow) if follow.step.is_start());
         batch.iter().any(is_start).then(|| self.0.clone())
     }

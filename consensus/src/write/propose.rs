@@ -124,13 +124,12 @@ impl Proposer {
 
     /// Adds the leader's clock to a write with an `Idempotency-Key`: the replicated state measures time by it.
     fn stamp(&self, mut command: SharedCommand) -> SharedCommand {
-        if has_idempotency_key(&command) {
-            if let Command::ConditionalWrite(write) = Arc::make_mut(&mut command.inner).bare_mut() {
-                if let Some(attempt) = &mut write.attempt {
-                    let since_start = self.started.elapsed().as_millis();
-                    attempt.leader_ms = u64::try_from(since_start).unwrap_or(u64::MAX);
-                }
-            }
+        if has_idempotency_key(&command)
+            && let Command::ConditionalWrite(write) = Arc::make_mut(&mut command.inner).bare_mut()
+            && let Some(attempt) = &mut write.attempt
+        {
+            let since_start = self.started.elapsed().as_millis();
+            attempt.leader_ms = u64::try_from(since_start).unwrap_or(u64::MAX);
         }
         command
     }

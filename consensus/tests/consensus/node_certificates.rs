@@ -183,7 +183,7 @@ async fn removed_member_only_learns_of_its_removal() {
     // Then it has applied the removal.
     cluster.read(0, "k", 20_000).await.unwrap();
     let refusal = (REFUSED, format!("node {} was removed from the cluster", member.id));
-    let refusal = postcard::to_stdvec(&refusal).unwrap();
+    let refusal = postcard::to_vec(&refusal).unwrap();
     for request in every_request(member.id).iter().filter(|request| **request != Request::GetMembership) {
         assert_eq!(ask(&mut open, request).await.unwrap(), refusal, "{request:?}");
         assert_eq!(peer.ask(member.id, 0, request).await.unwrap(), refusal, "{request:?}");

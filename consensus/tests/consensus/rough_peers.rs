@@ -64,9 +64,9 @@ async fn no_vote_request_ends_elections() {
     cluster.cut(&[0], &[1, 2]);
     cluster.cut(&[1], &[2]);
     let (highest, end) = (unix_ms(), deadline(20_000));
-    for node in 0..3 {
+    for (node, member) in cluster.nodes.iter().enumerate() {
         assert!(peer.ask(99, node, request(u64::MAX - 1)).await.is_err());
-        while cluster.nodes[node].leadership().term < highest {
+        while member.leadership().term < highest {
             assert!(Instant::now() < end, "node {node} does not adopt the term");
             peer.ask(99, node, request(highest)).await.unwrap();
         }

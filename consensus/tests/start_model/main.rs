@@ -113,10 +113,10 @@ fn broken_rule(world: &World) -> Option<&'static str> {
 /// Whether all nodes end in one cluster with a leader, once all run and answer.
 fn completes(mut world: World, decider: &mut Decider) -> bool {
     for _ in 0..ROUNDS_MAX {
-        if let Disk::Member(id) = world.nodes[0].disk {
-            if world.holders(id) == 3 {
-                return true;
-            }
+        if let Disk::Member(id) = world.nodes[0].disk
+            && world.holders(id) == 3
+        {
+            return true;
         }
         for node in NODES {
             world = world.after_calm_turn(node, decider);

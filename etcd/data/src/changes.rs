@@ -81,7 +81,7 @@ impl SortedChanges {
         }
     }
 
-    fn lengths(&self) -> io::Result<impl Iterator<Item = io::Result<(Revision, Value)>>> {
+    fn lengths(&self) -> io::Result<impl Iterator<Item = io::Result<(Revision, Value)>> + use<>> {
         Ok(self.0.lengths()?.map(|entry| {
             let (key, stored_bytes) = entry?;
             let key = SortKey::decode(&key);

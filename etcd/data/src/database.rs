@@ -137,7 +137,7 @@ impl Database {
     ///
     /// # Errors
     /// Fails if they cannot be read or sorted, or if a key exceeds the limits of VaultDB. No piece may be used after an error.
-    pub fn pieces(&self, scratch_dir: &Path) -> Result<impl Iterator<Item = Result<Piece>>> {
+    pub fn pieces(&self, scratch_dir: &Path) -> Result<impl Iterator<Item = Result<Piece>> + use<>> {
         self.pieces_within(&KeyBounds::prefix(b""), scratch_dir)
     }
 
@@ -146,7 +146,7 @@ impl Database {
         &self,
         bounds: &KeyBounds,
         scratch_dir: &Path,
-    ) -> Result<impl Iterator<Item = Result<Piece>>> {
+    ) -> Result<impl Iterator<Item = Result<Piece>> + use<>> {
         records::pieces(&self.file, &self.revoked, bounds, scratch_dir)
     }
 }

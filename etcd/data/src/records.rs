@@ -28,7 +28,7 @@ pub(crate) fn pieces(
     revoked: &BTreeSet<i64>,
     bounds: &KeyBounds,
     scratch_dir: &Path,
-) -> Result<impl Iterator<Item = Result<Piece>>> {
+) -> Result<impl Iterator<Item = Result<Piece>> + use<>> {
     let (ended, leases): (Vec<_>, Vec<_>) =
         read_leases(file)?.into_iter().partition(|lease| revoked.contains(&lease.id));
     let mut changes = sort_changes(file, bounds, scratch_dir)?.entries()?.peekable();

@@ -132,7 +132,7 @@ impl Sorter {
 
 impl Sorted {
     /// Returns the entries in the order of their keys. Entries with equal keys keep the order in which they were added.
-    pub fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
+    pub fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>> + use<>> {
         let open = |run: &Run| Section::open(&self.file, run.values.clone(), VALUE_BUFFER_BYTES);
         let mut values = Vec::from_iter(self.runs.iter().map(open));
         Ok(self.merge()?.map(move |head| {
@@ -142,11 +142,11 @@ impl Sorted {
     }
 
     /// Like [`Sorted::entries`], but returns only the length of each value.
-    pub(crate) fn lengths(&self) -> io::Result<impl Iterator<Item = io::Result<(Vec<u8>, usize)>>> {
+    pub(crate) fn lengths(&self) -> io::Result<impl Iterator<Item = io::Result<(Vec<u8>, usize)>> + use<>> {
         Ok(self.merge()?.map(|head| head.map(|head| (head.key, head.value_bytes))))
     }
 
-    fn merge(&self) -> io::Result<impl Iterator<Item = io::Result<Head>>> {
+    fn merge(&self) -> io::Result<impl Iterator<Item = io::Result<Head>> + use<>> {
         let open = |run: &Run| Section::open(&self.file, run.keys.clone(), KEY_BUFFER_BYTES);
         let mut keys = Vec::from_iter(self.runs.iter().map(open));
         let mut heads = BinaryHeap::new();

@@ -104,7 +104,7 @@ async fn hash_at(call: &Call, revision: Option<Revision>) -> Result<(u32, Revisi
     Ok((hash.map_err(|error| Error::new(Code::Unavailable, error))?.max(1), listing.revision()))
 }
 
-pub(super) fn alarms(status: &NodeStatus) -> impl Iterator<Item = AlarmType> {
+pub(super) fn alarms(status: &NodeStatus) -> impl Iterator<Item = AlarmType> + use<> {
     let is_full = status.disk.as_ref().is_some_and(|disk| !disk.is_open());
     types(Alarms { is_full, is_corrupt: is_corrupt(status) })
 }

@@ -44,7 +44,7 @@ pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBo
     stream::answer(call, blobs.try_flatten().map_ok(message))
 }
 
-async fn in_own_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
+async fn in_own_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>> + use<>, Error> {
     let (node, timeout) = (&call.worker.node, call.worker.shared.options.request_timeout);
     // With the hash of an admin's password, an operator could guess it.
     let protection = if call.caller.may(&Need::Admin) { Protection::Open } else { Protection::Sealed };
@@ -77,7 +77,7 @@ async fn consistency(call: &Call) -> Consistency {
 }
 
 /// The first message follows once the keys are sorted by their revisions. Large values are read only then, in the order of the disk.
-async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
+async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>> + use<>, Error> {
     let (node, shared) = (&call.worker.node, &call.worker.shared);
     let turn = timeout_at(call.deadline.into(), shared.snapshot_turn.clone().lock_owned()).await;
     let Ok(turn) = turn else {

@@ -39,7 +39,7 @@ pub fn credential_frames(
     tokens: &Tokens,
     secret: Option<&ClusterSecret>,
     protection: Protection,
-) -> impl Iterator<Item = CredentialFrame> + 'static {
+) -> impl Iterator<Item = CredentialFrame> + use<> {
     let cipher = secret.filter(|_| protection == Protection::Sealed).map(cipher);
     let parts = encode_parts(tokens).map(move |part| match &cipher {
         None => part,

@@ -40,7 +40,7 @@ pub enum Credential {
 
 impl Credential {
     /// Returns the roles, users and tokens, each in the order of their names. A record is copied only when its turn comes.
-    pub fn all(tokens: &Tokens) -> impl Iterator<Item = Self> + 'static {
+    pub fn all(tokens: &Tokens) -> impl Iterator<Item = Self> + use<> {
         let roles = Vec::from_iter(tokens.users().roles().values().cloned()).into_iter().flat_map(|role| {
             let Role { name, permissions, monitor, .. } = Role::clone(&role);
             let grant = monitor.then(|| Self::Monitor { role: name.clone() });
@@ -89,12 +89,12 @@ impl Credential {
 }
 
 /// Encodes all records, in parts that are not empty.
-pub fn encode_parts(tokens: &Tokens) -> impl Iterator<Item = Vec<u8>> + 'static {
+pub fn encode_parts(tokens: &Tokens) -> impl Iterator<Item = Vec<u8>> + use<> {
     let mut records = Credential::all(tokens);
     from_fn(move || {
         let mut part = Vec::new();
         for record in records.by_ref() {
-            part = postcard::to_extend(&record, part).expect("all lengths are known");
+            postcard::serialize_with_flavor(&record, &mut part).expect("all lengths are known");
             if part.len() >= PART_BYTES {
                 break;
             }

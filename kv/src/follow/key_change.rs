@@ -134,7 +134,7 @@ mod tests {
     fn the_leases_of_earlier_releases_are_decoded() {
         for lease in [None, LeaseId::new(-7)] {
             let decoded: PutLease =
-                postcard::from_bytes(&postcard::to_stdvec(&lease).expect("encode")).expect("decode");
+                postcard::from_bytes(&postcard::to_vec(&lease).expect("encode")).expect("decode");
             assert_eq!(decoded, lease.map_or(PutLease::None, PutLease::Named));
         }
     }

@@ -8,7 +8,7 @@ fn put(value_bytes: usize) -> KeyChange {
 
 fn is_decoded(step: FollowStep) -> bool {
     let command = Command::follow(1, step);
-    let decoded = postcard::from_bytes::<Command>(&postcard::to_stdvec(&command).expect("encode"));
+    let decoded = postcard::from_bytes::<Command>(&postcard::to_vec(&command).expect("encode"));
     decoded.is_ok_and(|decoded| decoded == command)
 }
 
@@ -64,7 +64,7 @@ fn credentials_are_not_shown() {
 /// A change of these bytes would make existing logs unreadable.
 #[test]
 fn encoding_is_pinned() {
-    let encode = |step| postcard::to_stdvec(&Command::follow(1, step)).expect("encode");
+    let encode = |step| postcard::to_vec(&Command::follow(1, step)).expect("encode");
     let start = encode(FollowStep::Start { source: source(), source_revision: 9 });
     assert_eq!(start, [&[16, 1, 0, 1, 1, b'u', 7, 1, 8, 0, 0, 0, 0, 1, 6][..], b"secret", &[9]].concat());
     let apply = encode(FollowStep::Apply { after: 1, until: 3, changes: vec![put(1)] });
@@ -84,9 +84,9 @@ fn the_state_has_its_old_encoding_unless_credentials_are_taken() {
     };
     let state = |following| FollowState { following, ..FollowState::default() };
     for following in [None, Some(plain.clone())] {
-        let old = postcard::to_stdvec(&([0u64; 4], &following)).expect("encode");
-        assert_eq!(postcard::to_stdvec(&state(following)).expect("encode"), old);
+        let old = postcard::to_vec(&([0u64; 4], &following)).expect("encode");
+        assert_eq!(postcard::to_vec(&state(following)).expect("encode"), old);
     }
     let taking = state(Some(Following { taken: Some(Default::default()), ..plain }));
-    assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&taking).expect("encode")), Ok(taking));
+    assert_eq!(postcard::from_bytes(&postcard::to_vec(&taking).expect("encode")), Ok(taking));
 }

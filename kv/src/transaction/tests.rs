@@ -23,7 +23,7 @@ fn txn(success: Vec<Operation>, failure: Vec<Operation>) -> Txn {
 /// As the leader proposes it.
 fn encode(txn: &Txn) -> Vec<u8> {
     let command = Command::from(Write::Txn(txn.clone().into())).into();
-    postcard::to_stdvec(&Command::Timed { unix_ms: 9, command }).expect("encode")
+    postcard::to_vec(&Command::Timed { unix_ms: 9, command }).expect("encode")
 }
 
 /// Also checks that other nodes decode exactly what is valid with the highest limits.

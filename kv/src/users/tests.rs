@@ -210,12 +210,12 @@ fn the_encoding_does_not_change() {
     ];
     for (change, bytes) in changes {
         let (command, bytes) = (Command::ChangeUsers(change.into()), [&[14], bytes].concat());
-        assert_eq!(postcard::to_stdvec(&command).as_ref(), Ok(&bytes));
+        assert_eq!(postcard::to_vec(&command).as_ref(), Ok(&bytes));
         assert_eq!(postcard::from_bytes(&bytes), Ok(command));
     }
-    assert_eq!(postcard::to_stdvec(&ApplyResult::Users(UserOutcome::TooManyPermissions)), Ok(vec![11, 11]));
+    assert_eq!(postcard::to_vec(&ApplyResult::Users(UserOutcome::TooManyPermissions)), Ok(vec![11, 11]));
     for name in ["", "line\n", &"n".repeat(USER_NAME_BYTES_MAX + 1)] {
-        let bytes = postcard::to_stdvec(&add_user(name)).expect("encode");
+        let bytes = postcard::to_vec(&add_user(name)).expect("encode");
         assert!(add_user(name).check().is_err() && postcard::from_bytes::<UserChange>(&bytes).is_err());
     }
 }

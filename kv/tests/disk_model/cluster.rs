@@ -319,10 +319,10 @@ impl Cluster {
         if !node.is_running || node.last < self.committed {
             return false;
         }
-        if let Some(leader) = self.leader {
-            if node.state as u8 >= self.nodes[leader].state as u8 {
-                return false;
-            }
+        if let Some(leader) = self.leader
+            && node.state as u8 >= self.nodes[leader].state as u8
+        {
+            return false;
         }
         let end = node.last;
         self.log = self.log.range(ORIGIN, end);

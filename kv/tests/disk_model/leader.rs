@@ -110,8 +110,8 @@ impl Cluster {
         };
         let mut reported = [voter(leader, own.into()); NODES];
         let mut count = 1;
-        for id in 0..NODES {
-            if let Some(report) = self.nodes[id].account.report {
+        for (id, node) in self.nodes.iter().enumerate() {
+            if let Some(report) = node.account.report {
                 reported[count] = voter(id, report.in_bytes());
                 count += 1;
             }

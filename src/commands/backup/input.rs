@@ -36,7 +36,7 @@ pub struct BackupInput {
 
 impl BackupInput {
     /// Returns the stored bytes. The progress is shown until the reader is dropped.
-    pub fn with_progress(self, activity: &str) -> impl Read {
+    pub fn with_progress(self, activity: &str) -> impl Read + use<> {
         let progress = match self.bytes {
             0 => progress::of_bytes(activity),
             bytes => progress::of_total_bytes(activity, bytes),
@@ -94,7 +94,7 @@ pub fn read_backup(
     name: &Path,
     input: BackupInput,
     activity: &str,
-) -> impl Iterator<Item = Result<Piece, Failure>> {
+) -> impl Iterator<Item = Result<Piece, Failure>> + use<> {
     let packing = input.packing;
     let mut backup = BackupFile::new(name, Decompressed::of_file(input.with_progress(activity)));
     let name = name.to_owned();

@@ -259,14 +259,14 @@ impl DelArgs {
     async fn delete_one(&self, cluster: &Cluster, key: &[u8]) -> Result<(), Failure> {
         let condition = self.if_revision.map_or(Condition::Always, Condition::Revision);
         let response = cluster.delete_if(key, condition).await?;
-        if let Some(prefix) = meant_prefix(key).filter(|_| !response.deleted && !self.yes) {
-            if has_keys(cluster, prefix).await? {
-                return Err(Failure::Other(format!(
-                    "nothing was deleted, because no key is named {}; if you meant only that key, add --yes\n{}",
-                    show_key(key),
-                    prefix_hint("del", prefix)
-                )));
-            }
+        if let Some(prefix) = meant_prefix(key).filter(|_| !response.deleted && !self.yes)
+            && has_keys(cluster, prefix).await?
+        {
+            return Err(Failure::Other(format!(
+                "nothing was deleted, because no key is named {}; if you meant only that key, add --yes\n{}",
+                show_key(key),
+                prefix_hint("del", prefix)
+            )));
         }
         let text = match response.deleted {
             true => format!("deleted at revision {}", response.revision),

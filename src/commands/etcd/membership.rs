@@ -83,10 +83,10 @@ fn of_flags(config: &mut Config, flags: &Flags) -> Result<Vec<String>, Failure> 
 fn of_etcd(flags: &Flags, data: &DataDirectory, membership: Membership) -> Result<Place, Failure> {
     let Membership { mut members, restored } = membership;
     // `etcdutl snapshot restore` names this URL unless it is given one, and no other member could reach it.
-    if let [only] = &mut members[..] {
-        if only.peer_urls == [PEER_URL] {
-            only.peer_urls = advertised(flags, Some(&first_url(&only.peer_urls)?.address))?;
-        }
+    if let [only] = &mut members[..]
+        && only.peer_urls == [PEER_URL]
+    {
+        only.peer_urls = advertised(flags, Some(&first_url(&only.peer_urls)?.address))?;
     }
     let own = members.iter().find(|member| member.id == data.member_id).ok_or_else(|| {
         let reason = "this member of etcd was removed from its cluster: run `etcdctl member add`, and start it with an empty --data-dir";

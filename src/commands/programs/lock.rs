@@ -210,10 +210,10 @@ impl Holder<'_> {
                 }
             }
             // The cluster may have withdrawn, which ends its leases. The next regular renewal could be far off.
-            if error.code() == Some("wrong_cluster") {
-                if let Err(reason) = self.renew().await {
-                    return reason;
-                }
+            if error.code() == Some("wrong_cluster")
+                && let Err(reason) = self.renew().await
+            {
+                return reason;
             }
             sleep(RETRY_PAUSE).await;
         }

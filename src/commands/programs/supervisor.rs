@@ -22,6 +22,7 @@ use crate::commands::programs::stopping::{Action, Event, Policy, Stop, Stopping,
 use crate::commands::programs::watchdog::Watchdog;
 use crate::commands::signals::{Signals, EXIT_SIGNALLED};
 use crate::failure::Failure;
+use crate::hidden_args::withhold_token;
 
 const EXIT_NOT_STARTED: i32 = 127;
 
@@ -232,6 +233,7 @@ fn descendant_groups(except: &HashSet<Pid>) -> HashSet<Pid> {
 pub fn to_command(words: &[OsString]) -> Command {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
+    withhold_token(&mut command);
     command
 }
 
@@ -248,7 +250,7 @@ fn spawn(command: &mut Command, input: Option<PipeReader>) -> io::Result<Pid> {
     match spawn_in_new_group(command) {
         // A script without `#!` is one for the shell, as with execvp(3). The shell's own `exec` searches PATH for it.
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
-            let mut shell = Command::new("/bin/sh");
+            let mut shell = to_command(&["/bin/sh".into()]);
             shell.args(["-c", r#"exec "$0" "$@""#]).arg(command.get_program()).args(command.get_args());
             shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
             spawn_in_new_group(&mut shell).map_err(|_| error)

@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal};
 use vaultdb_kv::failpoint;
 
 use crate::commands::programs::processes::{groups_below, signal_groups, to_group};
+use crate::hidden_args::withhold_token;
 
 /// Has `NAME=VALUE` of that variable. Not `VAULTDB_…`: those variables are settings.
 const VARIABLE: &str = "VAULT_WATCHDOG";
@@ -27,6 +28,7 @@ impl Watchdog {
         let mut command = Command::new(own_binary());
         // Under another name, it survives `pkill vaultdb`.
         command.arg0("watchdog").env(VARIABLE, format!("{variable}={value}")).process_group(0);
+        withhold_token(&mut command);
         let child = command.stdin(Stdio::piped()).spawn();
         child
             .map(|child| Self(Some(child)))

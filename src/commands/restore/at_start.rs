@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::Restorer;
 use vaultdb_etcd_data::DataDirectory;
@@ -31,13 +31,13 @@ struct RestoreAtStart {
     place: PathBuf,
     config: Config,
     /// `90m` counts from here, however long the node waits for the others.
-    started: Zoned,
+    started: ZonedDateTime,
 }
 
 /// `None` without `restore_from`.
 pub fn restorer(config: &Config) -> Option<Arc<dyn Restorer>> {
     let place = config.restore_from.clone()?;
-    Some(Arc::new(RestoreAtStart { place, config: config.clone(), started: Zoned::now() }))
+    Some(Arc::new(RestoreAtStart { place, config: config.clone(), started: ZonedDateTime::now() }))
 }
 
 /// Converts the data of the etcd whose place the node takes, whatever the settings `restore_*` say.

@@ -219,7 +219,7 @@ fn start_writer(
     plan: &Arc<RestorePlan>,
     latest: Option<OldState>,
     tokens: Option<Arc<Tokens>>,
-) -> (Sender<RestoreStep>, impl FnOnce() -> Result<Restored, OfflineError>) {
+) -> (Sender<RestoreStep>, impl FnOnce() -> Result<Restored, OfflineError> + use<>) {
     let (plan, (sender, mut steps)) = (plan.clone(), channel(STEPS_MAX));
     let writer = thread::spawn(move || {
         let beginning = steps.blocking_recv().into_iter().chain(tokens.map(RestoreStep::Credentials));
@@ -371,7 +371,7 @@ async fn archived_credentials(
 fn etcd_pieces(
     database: &Database,
     plan: &RestorePlan,
-) -> Result<impl Iterator<Item = Result<Piece, EtcdDataError>>, EtcdDataError> {
+) -> Result<impl Iterator<Item = Result<Piece, EtcdDataError>> + use<>, EtcdDataError> {
     let header = BackupHeader {
         cluster_id: "etcd".into(),
         node: String::new(),

@@ -100,7 +100,9 @@ impl SortedKeys {
         spool.finish(revision)
     }
 
-    pub fn entries(&self) -> Result<impl Iterator<Item = Result<(Bytes, Versioned), Failure>>, Failure> {
+    pub fn entries(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<(Bytes, Versioned), Failure>> + use<>, Failure> {
         let mut entries = self.sorted.entries().map_err(failed)?.peekable();
         Ok(from_fn(move || loop {
             let (key, encoded) = match entries.next()? {
@@ -114,7 +116,7 @@ impl SortedKeys {
         }))
     }
 
-    pub fn items(&self) -> Result<impl Iterator<Item = Result<Item, Failure>>, Failure> {
+    pub fn items(&self) -> Result<impl Iterator<Item = Result<Item, Failure>> + use<>, Failure> {
         let item = |(key, Versioned { value, revision, lease, .. })| Item {
             key,
             value: Some(value),
@@ -128,7 +130,7 @@ impl SortedKeys {
     pub fn changes_to(
         &self,
         after: &Self,
-    ) -> Result<impl Iterator<Item = Result<KeyDiff, Failure>>, Failure> {
+    ) -> Result<impl Iterator<Item = Result<KeyDiff, Failure>> + use<>, Failure> {
         let (mut old, mut new) = (self.entries()?.peekable(), after.entries()?.peekable());
         let mut next_pair = move || {
             let order = match (old.peek(), new.peek()) {

@@ -241,10 +241,10 @@ mod tests {
                         cache.update(&[key], || None);
                         engine.remove(&key);
                     }
-                    2 => if let Some((token, key, Some(found))) = pending_fill.take() {
-                        if cache.complete_fill(token, &[key], &found) {
-                            proptest::prop_assert_eq!(hit(&cache, &[key]), Some(found));
-                        }
+                    2 => if let Some((token, key, Some(found))) = pending_fill.take()
+                        && cache.complete_fill(token, &[key], &found)
+                    {
+                        proptest::prop_assert_eq!(hit(&cache, &[key]), Some(found));
                     },
                     3.. => match cache.begin_fill(&[key]) {
                         Found::Hit(found) => proptest::prop_assert_eq!(Some(&found), engine.get(&key)),

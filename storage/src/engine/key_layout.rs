@@ -229,7 +229,7 @@ pub(crate) fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
 }
 
 fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-    postcard::to_io(value, out).expect("writing to a vector cannot fail");
+    postcard::serialize_with_flavor(value, out).expect("writing to a vector cannot fail");
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, stored: &[u8]) -> Result<T, StorageError> {

@@ -72,7 +72,7 @@ pub(crate) struct Edge {
 
 impl Edge {
     /// The rest of the range, before and after the part.
-    pub(crate) fn outside(&self) -> impl Iterator<Item = KeyBounds> {
+    pub(crate) fn outside(&self) -> impl Iterator<Item = KeyBounds> + use<> {
         let before = KeyBounds { lower: self.range.lower.clone(), upper: Some(self.part.lower.clone()) };
         let after = self.part.upper.clone().map(|lower| KeyBounds { lower, upper: self.range.upper.clone() });
         std::iter::once(before).chain(after).filter(|bounds| !bounds.is_empty())
@@ -273,7 +273,10 @@ impl Summaries {
         self.ranges.range::<[u8], _>((Excluded(start), Unbounded)).next().map(|(end, _)| &end[..])
     }
 
-    fn overlapping(&self, bounds: &KeyBounds) -> impl DoubleEndedIterator<Item = (&Bytes, &Summary)> {
+    fn overlapping(
+        &self,
+        bounds: &KeyBounds,
+    ) -> impl DoubleEndedIterator<Item = (&Bytes, &Summary)> + use<'_> {
         let (first, _) = self.range_of(&bounds.lower);
         let upper = bounds.upper.as_deref().map_or(Unbounded, Excluded);
         let upper = if bounds.is_empty() { Excluded(&first[..]) } else { upper };

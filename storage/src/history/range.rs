@@ -91,10 +91,10 @@ pub(crate) fn count(reader: &Reader, bounds: &KeyBounds, point: ReadPoint) -> Re
     if let Some(known) = reader.shared.counts.get(bounds, point) {
         return Ok(known);
     }
-    if let Some((size, revision)) = reader.engine()?.measure(bounds)? {
-        if let Some(count) = count_back(reader, bounds, size.keys, revision, point)? {
-            return Ok(count);
-        }
+    if let Some((size, revision)) = reader.engine()?.measure(bounds)?
+        && let Some(count) = count_back(reader, bounds, size.keys, revision, point)?
+    {
+        return Ok(count);
     }
     let mut count = 0;
     reader.scan_records(&KeySet::Range(bounds.clone()), point, false, &mut |_, _, _| {

@@ -91,7 +91,7 @@ pub(crate) struct LeaseKeyRange<'k> {
 
 impl LeaseKeyRange<'_> {
     /// Returns the attachments from the start of the range on, including those of later leases.
-    pub(crate) fn onwards(self) -> impl RangeBounds<Attachment> {
+    pub(crate) fn onwards(self) -> impl RangeBounds<Attachment> + use<> {
         let lowest = || Included((self.id, Key::new(&b"\0"[..]).expect("the lowest key")));
         (self.after.map_or_else(lowest, |key| Excluded((self.id, key.clone()))), Unbounded)
     }

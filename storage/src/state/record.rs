@@ -3,7 +3,10 @@
 //! Each key has a [`Record`] with its current state. Each change has an [`Event`] with the new record and a way to the previous one.
 //! A large value is a blob: it is stored once, outside both, under the position of its change (ADR 26).
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
 use vaultdb_kv::transaction::ReadPoint;
@@ -284,7 +287,9 @@ impl From<EncodedEvent> for Event {
 
 impl Event {
     /// Returns the position of an encoded event, and the bytes that follow the event. Unlike decoding, this allocates nothing.
-    pub(crate) fn skim(encoded: &[u8]) -> postcard::Result<(Position, &[u8])> {
+    pub(crate) fn skim(
+        encoded: &[u8],
+    ) -> Result<(Position, &[u8]), DeserializerError<UnexpectedEnd, Infallible>> {
         type Terms<'e> = (LeaseId, u64, Option<&'e [u8]>);
         type Borrowed<'e> =
             EncodedEvent<&'e [u8], EncodedRecord<&'e [u8]>, EncodedRecord<&'e [u8]>, &'e [u8], Terms<'e>>;

@@ -173,7 +173,7 @@ impl StateHash {
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("all lengths are known")
+    postcard::to_vec(value).expect("all lengths are known")
 }
 
 /// Returns the kind of an entry, and the number of items that follow its header.

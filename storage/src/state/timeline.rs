@@ -138,7 +138,7 @@ mod tests {
     fn encoding_is_pinned() {
         let origin = Some(Origin { revision: 2, time_ms: 3 });
         let timeline = Timeline { origin, falls: vec![Fall { from_ms: 4, by_ms: 5 }], ..Timeline::default() };
-        let encoded = postcard::to_stdvec(&timeline.with_compaction(1_024)).expect("encode");
+        let encoded = postcard::to_vec(&timeline.with_compaction(1_024)).expect("encode");
         assert_eq!(encoded, [1, 2, 3, 1, 4, 5, 0, 128, 8]);
     }
 }

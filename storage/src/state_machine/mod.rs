@@ -377,10 +377,11 @@ impl StateMachine {
     pub fn build_snapshot(&self) -> Result<Snapshot, StorageError> {
         self.state.check()?;
         let _guard = self.snapshot_lock.lock();
-        if let Some(current) = self.current_snapshot() {
-            if current.has_files() && current.meta().applied == self.applied() {
-                return Ok(current);
-            }
+        if let Some(current) = self.current_snapshot()
+            && current.has_files()
+            && current.meta().applied == self.applied()
+        {
+            return Ok(current);
         }
         let build = || self.backend.build_snapshot(&self.state.engine());
         retry_while_full(&self.state.disk, build).map_err(|error| self.state.fail(error))

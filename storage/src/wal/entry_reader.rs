@@ -73,10 +73,10 @@ impl EntryReader {
     }
 
     fn open(&self, number: u64) -> io::Result<Arc<dyn DiskFile>> {
-        if let Some((open, file)) = &*self.open.lock() {
-            if *open == number {
-                return Ok(file.clone());
-            }
+        if let Some((open, file)) = &*self.open.lock()
+            && *open == number
+        {
+            return Ok(file.clone());
         }
         let file = self.disk.open(&segment::name(number))?;
         *self.open.lock() = Some((number, file.clone()));

@@ -58,7 +58,7 @@ pub fn frame(out: &mut Vec<u8>, segment: u64, at: u64, batch: u64, payload: &[u8
 pub(crate) fn frame_part(out: &mut [u8], offset: usize, segment: u64, at: u64, batch: u64, payload: &[u8]) {
     let count = payload.len().div_ceil(PAYLOAD_BYTES);
     let parts = payload.chunks(PAYLOAD_BYTES).enumerate().skip(offset / SECTOR_BYTES);
-    for (sector, (i, part)) in out.chunks_exact_mut(SECTOR_BYTES).zip(parts) {
+    for (sector, (i, part)) in out.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().zip(parts) {
         let mut length = part.len() as u16;
         length |= if i == 0 { FIRST } else { 0 };
         length |= if i + 1 == count { LAST } else { 0 };

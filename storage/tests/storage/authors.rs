@@ -142,5 +142,5 @@ fn the_deepest_transaction_can_have_a_time_and_an_author() {
         unix_ms: 1,
         command: by(Author::Anyone(None), Write::Txn(txn.into()).into()).into(),
     };
-    assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&command).unwrap()), Ok(command));
+    assert_eq!(postcard::from_bytes(&postcard::to_vec(&command).unwrap()), Ok(command));
 }

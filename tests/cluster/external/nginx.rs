@@ -53,7 +53,7 @@ impl Nginx {
     }
 
     /// Sends a request without a body. Returns a function that reads up to the next line that contains a text.
-    fn send(&self, request: &str, header: &str) -> impl FnMut(&str) -> String {
+    fn send(&self, request: &str, header: &str) -> impl FnMut(&str) -> String + use<> {
         let mut stream = self.connect().unwrap();
         write!(stream, "{request} HTTP/1.1\r\nHost: localhost:8080\r\n{header}\r\n\r\n").unwrap();
         let mut lines = BufReader::new(stream).lines();

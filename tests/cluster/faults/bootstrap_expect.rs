@@ -17,10 +17,10 @@ const FORM_LIMIT: Duration = Duration::from_secs(20);
 fn prepare(dice: &mut Dice) -> Cluster {
     let mut cluster = Cluster::prepare(&Plan::nodes(NODES));
     let mut peers: Vec<String> = (0..NODES).map(|i| cluster.join_flag(i)).collect();
-    for i in 0..NODES {
+    for node in &mut cluster.nodes {
         dice.shuffle(&mut peers);
         let flags = ["--bootstrap-expect", &NODES.to_string(), "--peers", &peers.join(",")];
-        cluster.nodes[i].flags = flags.map(str::to_owned).to_vec();
+        node.flags = flags.map(str::to_owned).to_vec();
     }
     cluster
 }

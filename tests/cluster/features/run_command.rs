@@ -1,6 +1,8 @@
 //! The commands that run beside a program: `run`, `lease keep-alive` and `lock --holder`, also through an outage.
 
 use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use crate::support::commands::{client, fails, input, output_of, succeeds, Running};
@@ -133,11 +135,23 @@ fn a_program_inherits_the_token_of_the_environment_and_not_that_of_the_flag() {
     let revision = cluster.must_put(0, "app/N", "1");
     let token = output_of(&cluster, "token create wide --read app/ --write app/");
     let watch = format!("watch app/ --since {revision} --count 1");
+    // A script without `#!` is started in another way.
+    let directory = tempfile::tempdir().unwrap();
+    let script = directory.path().join("script");
+    assert!(Command::new("sh")
+        .args(["-c", r#"echo env >"$0"; chmod +x "$0""#])
+        .arg(&script)
+        .status()
+        .unwrap()
+        .success());
     for words in ["run app/", "run app/ --restart", "lock app/lock", &watch] {
-        let mut command = client(&cluster, &["--token", &token]);
-        command.args(words.split(' ')).args(["--", "env"]).env("VAULTDB_TOKEN", "vdb_own");
-        let environment = String::from_utf8(succeeds(&mut command)).unwrap();
-        assert!(!environment.contains(&token) && environment.contains("VAULTDB_TOKEN=vdb_own\n"), "{words}");
+        for program in [Path::new("env"), &script] {
+            let mut command = client(&cluster, &["--token", &token]);
+            command.args(words.split(' ')).arg("--").arg(program).env("VAULTDB_TOKEN", "vdb_own");
+            let environment = String::from_utf8(succeeds(&mut command)).unwrap();
+            assert!(!environment.contains(&token), "{words} {program:?}");
+            assert!(environment.contains("VAULTDB_TOKEN=vdb_own\n"), "{words} {program:?}");
+        }
     }
 }
 

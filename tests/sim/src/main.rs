@@ -112,12 +112,10 @@ struct SearchArguments {
 fn main() {
     let command = Arguments::parse().command;
     // Starting again would leave valgrind, which has fixed addresses anyway.
-    if !matches!(command, Command::Cost { .. }) {
-        if let Err(error) = machine::addresses::fix_addresses() {
-            eprintln!(
-                "sim: cannot turn address space randomization off: {error}; a few seeds may not repeat"
-            );
-        }
+    if !matches!(command, Command::Cost { .. })
+        && let Err(error) = machine::addresses::fix_addresses()
+    {
+        eprintln!("sim: cannot turn address space randomization off: {error}; a few seeds may not repeat");
     }
     let result = match command {
         Command::Cost { directory, seed } => count_costs(&directory, seed),
@@ -172,7 +170,7 @@ fn run_seed(run: Run, verbose: u8) -> Result<(), String> {
     let scenario = Scenario::find(&scenario)?;
     if let Some(bug) = bug {
         // Must precede the first use of a failpoint.
-        std::env::set_var("VAULT_FAILPOINT", format!("{bug}:0"));
+        machine::set_variable("VAULT_FAILPOINT", &format!("{bug}:0"));
     }
     events::record_logs();
     if verbose > 0 {

@@ -65,10 +65,10 @@ pub(crate) async fn write(
         return Err(Problem::parameter("ack", reason));
     }
     let deadline = call.deadline(worker, &params);
-    if params.redirect == Some(true) {
-        if let Some(redirect) = Box::pin(redirect_to_leader(worker, &call, deadline)).await? {
-            return Ok(redirect);
-        }
+    if params.redirect == Some(true)
+        && let Some(redirect) = Box::pin(redirect_to_leader(worker, &call, deadline)).await?
+    {
+        return Ok(redirect);
     }
     failpoint::reach("write-received");
     let write = match kind {

@@ -53,10 +53,10 @@ pub(crate) async fn run(
         ));
     }
     let deadline = call.deadline(worker, &params);
-    if params.redirect == Some(true) {
-        if let Some(redirect) = redirect_to_leader(worker, &call, deadline).await? {
-            return Ok(redirect);
-        }
+    if params.redirect == Some(true)
+        && let Some(redirect) = redirect_to_leader(worker, &call, deadline).await?
+    {
+        return Ok(redirect);
     }
     let body_limit = match kind {
         TxnKind::Increment => BodyLimit { noun: "the amount into the query, as in ?by=5", ..NO_BODY },

@@ -74,7 +74,8 @@ impl Cursor {
         let ListingId { incarnation, number } = self.listing;
         let query = self.query.as_ref().map(QueryFields::of).filter(|query| query.bytes() <= QUERY_BYTES_MAX);
         let fields = Fields { origin: self.origin, incarnation, number, query, after: self.after.as_bytes() };
-        let mut bytes = postcard::to_extend(&fields, vec![VERSION]).expect("plain data always serializes");
+        let mut bytes =
+            postcard::serialize_with_flavor(&fields, vec![VERSION]).expect("plain data always serializes");
         let checksum = crc32fast::hash(&bytes);
         bytes.extend_from_slice(&checksum.to_be_bytes());
         URL_SAFE_NO_PAD.encode(bytes)

@@ -143,7 +143,8 @@ fn parse_zone(value: &str) -> Result<TimeZone, Problem> {
 
 /// Without a zone, a time in the future means the current state.
 fn parse_moment(name: &'static str, value: &str, zone: Option<&TimeZone>) -> Result<Moment, Problem> {
-    let in_zone = |text: &str, zone: &TimeZone| parse_typed(text, &Timestamp::now().to_zoned(zone.clone()));
+    let in_zone =
+        |text: &str, zone: &TimeZone| parse_typed(text, &Timestamp::now().to_zoned_datetime(zone.clone()));
     let text = decode(value)?;
     let moment = match zone {
         Some(zone) => in_zone(&text, zone),

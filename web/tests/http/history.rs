@@ -107,7 +107,7 @@ fn a_time_means_the_last_revision_up_to_it() {
 }
 
 /// One write for each reading of the leader's clock, from revision 2 on. Readings are in minutes from now.
-fn with_readings(readings: &[i64]) -> (TestServer, impl Fn(i64) -> u64) {
+fn with_readings(readings: &[i64]) -> (TestServer, impl Fn(i64) -> u64 + use<>) {
     let (server, now_ms) = (TestServer::start(), unix_ms());
     let time_ms = move |minutes: i64| now_ms.saturating_add_signed(minutes * 60_000);
     server.fake.set(|behavior| behavior.clock_ms = Some(time_ms(readings[0])));

@@ -84,7 +84,7 @@ fn times_are_local_to_the_given_zone() {
 
     let age = diff("from=5+minutes+ago").ok();
     assert_eq!(age["from_ms"], age["now_ms"].as_u64().unwrap() - 300_000);
-    let day = (Timestamp::now() - 48.hours()).to_zoned(TimeZone::UTC).date();
+    let day = (Timestamp::now() - 48.hours()).to_zoned_datetime(TimeZone::UTC).date();
     let utc_ms = format!("{day}T23:59Z").parse::<Timestamp>().unwrap().as_millisecond();
     for query in ["+23:59&tz=Asia/Tokyo", "%2023:59&tz=%2B09:00", "T23:59%2B09:00&tz=UTC"] {
         assert_eq!(diff(&format!("from={day}{query}")).ok()["from_ms"], utc_ms - 9 * 3_600_000, "{query}");

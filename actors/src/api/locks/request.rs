@@ -29,13 +29,12 @@ pub async fn acquire(
     let contender = Contender::new(worker, request, value)?;
     let (mut caller, outcome) = oneshot::channel();
     actix_rt::spawn(Flow::current().run(async move {
-        if let LeaseChoice::New(terms) = &contender.request.lease {
-            if let Err(error) =
+        if let LeaseChoice::New(terms) = &contender.request.lease
+            && let Err(error) =
                 leases::grant(&contender.of_client, terms.clone(), None, contender.deadline()).await
-            {
-                // If the lease exists all the same, it has no key and expires.
-                return drop(caller.send(Err(error)));
-            }
+        {
+            // If the lease exists all the same, it has no key and expires.
+            return drop(caller.send(Err(error)));
         }
         let ended = async {
             tokio::select! { () = give_up => {} () = caller.closed() => {} }

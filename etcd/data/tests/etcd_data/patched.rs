@@ -15,7 +15,7 @@ const WAL: &[u8] = include_bytes!("stopped/member/wal/0000000000000000-000000000
 /// Each patch has four bytes: an odd number for the log, the offset, and the new byte.
 pub fn open_patched(dir: &Path, patches: &[u8]) -> Result<DataDirectory, EtcdDataError> {
     let mut files = [DATABASE.to_vec(), WAL.to_vec()];
-    for patch in patches.chunks_exact(4) {
+    for patch in patches.as_chunks::<4>().0 {
         let file = &mut files[usize::from(patch[0] % 2)];
         let offset = usize::from(u16::from_be_bytes([patch[1], patch[2]])) % file.len();
         file[offset] = patch[3];

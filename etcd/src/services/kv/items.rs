@@ -30,7 +30,7 @@ pub(super) fn format(wire: Wire) -> ItemFormat {
 }
 
 /// Those between the key and the value, and the one after the value. Zeros are not sent.
-fn numbers(item: &ListItem<'_>) -> [impl Iterator<Item = (u32, &'static str, i64)>; 2] {
+fn numbers(item: &ListItem<'_>) -> [impl Iterator<Item = (u32, &'static str, i64)> + use<>; 2] {
     let all = [
         (2, "create_revision", item.created as i64),
         (3, "mod_revision", item.revision as i64),

@@ -89,7 +89,7 @@ impl Watches {
     }
 
     /// Tells whether somebody may read the keys of all watches that the stream has at that time.
-    pub(super) fn access_check(&self) -> impl Fn(&Principal) -> bool + 'static {
+    pub(super) fn access_check(&self) -> impl Fn(&Principal) -> bool + use<> {
         let keys = self.keys.clone();
         move |principal| keys.borrow().values().all(|keys| principal.allows(&Need::read(keys)))
     }

@@ -103,6 +103,6 @@ impl Block {
     }
 }
 
-fn unreadable(error: postcard::Error) -> StorageError {
+fn unreadable(error: impl std::fmt::Display) -> StorageError {
     StorageError::unknown_format(BLOCK, error)
 }

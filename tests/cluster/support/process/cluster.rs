@@ -390,10 +390,10 @@ impl Drop for Cluster {
         if let Some(links) = &self.links {
             links.close();
         }
-        if std::env::var_os("VAULTDB_TEST_KEEP").is_some() {
-            if let Some(dir) = self.dir.take() {
-                eprintln!("kept: {}", dir.keep().display());
-            }
+        if std::env::var_os("VAULTDB_TEST_KEEP").is_some()
+            && let Some(dir) = self.dir.take()
+        {
+            eprintln!("kept: {}", dir.keep().display());
         }
     }
 }

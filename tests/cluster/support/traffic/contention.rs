@@ -342,10 +342,11 @@ impl Recorder {
                 }
                 return Answer::Refused;
             }
-            if response.status == 200 && *action == Action::Delete {
-                if let Some(deleted) = response.json()["deleted"].as_bool() {
-                    return Answer::Deleted(deleted);
-                }
+            if response.status == 200
+                && *action == Action::Delete
+                && let Some(deleted) = response.json()["deleted"].as_bool()
+            {
+                return Answer::Deleted(deleted);
             }
             tag = response.header("etag").map(str::to_owned);
         }

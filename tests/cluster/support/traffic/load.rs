@@ -173,10 +173,10 @@ pub fn judge_answer(answer: Result<Response, Failure>, surprises: &mut Vec<Strin
         Err(Failure::NotSent(_)) => return Outcome::NotSent,
         Err(Failure::Lost(why)) => return Outcome::Unknown { why },
     };
-    if response.status == 200 {
-        if let Some(revision) = response.json()["revision"].as_u64() {
-            return Outcome::Acked { revision };
-        }
+    if response.status == 200
+        && let Some(revision) = response.json()["revision"].as_u64()
+    {
+        return Outcome::Acked { revision };
     }
     let (status, code, applied) = (response.status, response.code(), response.applied());
     let allowed = match (status, code.as_str()) {

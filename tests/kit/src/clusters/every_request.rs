@@ -8,7 +8,7 @@ use vaultdb_storage::{AppliedState, LogId, SnapshotMeta, Vote};
 
 /// The fields of requests have private types. This builds them from a tuple with the same encoding.
 pub fn fields<T: serde::de::DeserializeOwned>(tuple: impl Serialize) -> T {
-    postcard::from_bytes(&postcard::to_stdvec(&tuple).unwrap()).unwrap()
+    postcard::from_bytes(&postcard::to_vec(&tuple).unwrap()).unwrap()
 }
 
 /// Requests with a vote would raise the term of their receiver. Panics if a kind is missing.
@@ -61,9 +61,10 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::WantsSnapshot { bytes: 0 },
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
-    let is_known =
-        |kind: &u8| postcard::from_bytes::<Request>(&[*kind]) != Err(postcard::Error::SerdeDeCustom);
-    let kinds: Vec<u8> = requests.iter().map(|request| postcard::to_stdvec(request).unwrap()[0]).collect();
+    let is_known = |kind: &u8| {
+        !matches!(postcard::from_bytes::<Request>(&[*kind]), Err(postcard::DeserializerError::Custom(_)))
+    };
+    let kinds: Vec<u8> = requests.iter().map(|request| postcard::to_vec(request).unwrap()[0]).collect();
     assert_eq!(kinds, (0..=u8::MAX).take_while(is_known).collect::<Vec<_>>(), "add the new request");
     requests
 }

@@ -16,7 +16,7 @@ const FORMAT: [u8; 1] = [1];
 
 /// The frame of a request, whose fields are given as a tuple.
 fn frame(request: impl Serialize) -> Vec<u8> {
-    let body = [&ID[..], &FORMAT, &postcard::to_stdvec(&request).unwrap()].concat();
+    let body = [&ID[..], &FORMAT, &postcard::to_vec(&request).unwrap()].concat();
     [&u32::try_from(body.len()).unwrap().to_be_bytes()[..], &body].concat()
 }
 

@@ -37,7 +37,7 @@ fn is_wall(clock: c_int) -> bool {
     clock == libc::CLOCK_REALTIME || clock == libc::CLOCK_REALTIME_COARSE
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_int {
     if !is_simulated() {
         return as_libc(kernel(libc::SYS_clock_gettime, [clock as usize, out as usize, 0, 0, 0, 0])) as c_int;
@@ -53,7 +53,7 @@ unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_
     0
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn gettimeofday(out: *mut libc::timeval, _: *mut c_void) -> c_int {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     let result = clock_gettime(libc::CLOCK_REALTIME, &mut now);
@@ -61,7 +61,7 @@ unsafe extern "C" fn gettimeofday(out: *mut libc::timeval, _: *mut c_void) -> c_
     result
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn time(out: *mut libc::time_t) -> libc::time_t {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     clock_gettime(libc::CLOCK_REALTIME, &mut now);
@@ -71,7 +71,7 @@ unsafe extern "C" fn time(out: *mut libc::time_t) -> libc::time_t {
     now.tv_sec
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(out: *mut c_void, count: usize, flags: u32) -> isize {
     if !is_simulated() {
         return as_libc(kernel(libc::SYS_getrandom, [out as usize, count, flags as usize, 0, 0, 0]));
@@ -83,20 +83,20 @@ unsafe extern "C" fn getrandom(out: *mut c_void, count: usize, flags: u32) -> is
 }
 
 /// `std::random_device` of libstdc++, which would use an instruction of the processor.
-#[export_name = "_ZNSt13random_device9_M_getvalEv"]
+#[unsafe(export_name = "_ZNSt13random_device9_M_getvalEv")]
 unsafe extern "C" fn random_device(_: *mut c_void) -> u32 {
     let mut out = [0_u8; 4];
     getrandom(out.as_mut_ptr().cast(), out.len(), 0);
     u32::from_le_bytes(out)
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn sched_getcpu() -> c_int {
     0
 }
 
 /// The actors look up their thread in `/proc`, whose name differs between runs.
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn readlink(path: *const c_char, out: *mut c_char, count: usize) -> isize {
     match is_simulated() {
         true => fail(libc::ENOENT) as isize,
@@ -104,7 +104,7 @@ unsafe extern "C" fn readlink(path: *const c_char, out: *mut c_char, count: usiz
     }
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn syscall(
     number: c_long,
     a: usize,
@@ -143,7 +143,7 @@ fn unimplemented_call(name: &str, argument: usize) -> ! {
     exit(1);
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_ctl(
     epoll: c_int,
     operation: c_int,
@@ -159,7 +159,7 @@ unsafe extern "C" fn epoll_ctl(
     0
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_wait(
     epoll: c_int,
     events: *mut libc::epoll_event,
@@ -194,7 +194,7 @@ unsafe extern "C" fn epoll_wait(
     take()
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn clock_nanosleep(
     clock: c_int,
     flags: c_int,
@@ -215,7 +215,7 @@ unsafe extern "C" fn clock_nanosleep(
     0
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn nanosleep(wanted: *const libc::timespec, left: *mut libc::timespec) -> c_int {
     match clock_nanosleep(libc::CLOCK_MONOTONIC, 0, wanted, left) {
         0 => 0,
@@ -223,14 +223,14 @@ unsafe extern "C" fn nanosleep(wanted: *const libc::timespec, left: *mut libc::t
     }
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn usleep(us: u32) -> c_int {
     let wanted =
         libc::timespec { tv_sec: i64::from(us / 1_000_000), tv_nsec: i64::from(us % 1_000_000) * 1_000 };
     nanosleep(&wanted, std::ptr::null_mut())
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn sched_yield() -> c_int {
     match is_simulated() {
         true => drop(block(State::Ready)),

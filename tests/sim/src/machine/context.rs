@@ -87,7 +87,7 @@ std::arch::global_asm!(
     has_wrfsbase = sym HAS_WRFSBASE,
 );
 
-extern "C" {
+unsafe extern "C" {
     fn sim_switch(save: *const AtomicUsize, stack: usize, fs: usize);
     fn sim_lend(save: *const AtomicUsize, lent: *const AtomicU32, returned: *const AtomicU32);
 }

@@ -33,7 +33,7 @@ pub(super) fn is_socket(fd: c_int) -> bool {
         }
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn socket(mut domain: c_int, kind: c_int, mut protocol: c_int) -> c_int {
     if is_simulated() {
         (domain, protocol, scheduler().has_sockets) = (libc::AF_UNIX, 0, true);
@@ -53,12 +53,12 @@ unsafe fn with_address(number: c_long, fd: c_int, address: *const sockaddr, leng
     call(number, &[fd as usize, &raw const unix as usize, size_of_val(&unix)]) as c_int
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn bind(fd: c_int, address: *const sockaddr, length: socklen_t) -> c_int {
     with_address(libc::SYS_bind, fd, address, length)
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn connect(fd: c_int, address: *const sockaddr, length: socklen_t) -> c_int {
     with_address(libc::SYS_connect, fd, address, length)
 }
@@ -81,22 +81,22 @@ unsafe fn for_address(
     result
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn accept4(fd: c_int, out: *mut sockaddr, length: *mut socklen_t, flags: c_int) -> c_int {
     for_address(libc::SYS_accept4, fd, out, length, flags)
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn getsockname(fd: c_int, out: *mut sockaddr, length: *mut socklen_t) -> c_int {
     for_address(libc::SYS_getsockname, fd, out, length, 0)
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn getpeername(fd: c_int, out: *mut sockaddr, length: *mut socklen_t) -> c_int {
     for_address(libc::SYS_getpeername, fd, out, length, 0)
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn setsockopt(
     fd: c_int,
     level: c_int,
@@ -111,28 +111,28 @@ unsafe extern "C" fn setsockopt(
         as c_int
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn recv(fd: c_int, into: *mut c_void, count: usize, flags: c_int) -> isize {
     call(libc::SYS_recvfrom, &[fd as usize, into as usize, count, flags as usize])
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn send(fd: c_int, from: *const c_void, count: usize, flags: c_int) -> isize {
     call(libc::SYS_sendto, &[fd as usize, from as usize, count, flags as usize])
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn sendmsg(fd: c_int, message: *const libc::msghdr, flags: c_int) -> isize {
     call(libc::SYS_sendmsg, &[fd as usize, message as usize, flags as usize])
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn writev(fd: c_int, parts: *const libc::iovec, count: c_int) -> isize {
     call(libc::SYS_writev, &[fd as usize, parts as usize, count as usize])
 }
 
 /// A write that wakes an epoll instance is simulated. Sockets use the functions above, so all other writes go to files.
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn write(fd: c_int, from: *const c_void, count: usize) -> isize {
     if is_simulated() && scheduler().written_to(fd) {
         SYSTEM_CALLS.add(1);
@@ -142,13 +142,13 @@ unsafe extern "C" fn write(fd: c_int, from: *const c_void, count: usize) -> isiz
     call(libc::SYS_write, &[fd as usize, from as usize, count])
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pwrite64(fd: c_int, from: *const c_void, count: usize, at: i64) -> isize {
     DISK_BYTES.add(count);
     call(libc::SYS_pwrite64, &[fd as usize, from as usize, count, at as usize])
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pread64(fd: c_int, into: *mut c_void, count: usize, at: i64) -> isize {
     call(libc::SYS_pread64, &[fd as usize, into as usize, count, at as usize])
 }
@@ -162,12 +162,12 @@ unsafe fn sync(number: c_long, fd: c_int) -> c_int {
     0
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn fdatasync(fd: c_int) -> c_int {
     sync(libc::SYS_fdatasync, fd)
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn fsync(fd: c_int) -> c_int {
     sync(libc::SYS_fsync, fd)
 }

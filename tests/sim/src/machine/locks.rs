@@ -26,7 +26,7 @@ macro_rules! libc_call {
 /// Replaces functions of libc for simulated threads. Others call the real function.
 macro_rules! replace {
     ($(fn $name:ident($($argument:ident: $type:ty),*) $simulated:block)*) => {$(
-        #[no_mangle]
+        #[unsafe(no_mangle)]
         unsafe extern "C" fn $name($($argument: $type),*) -> c_int {
             match is_simulated() {
                 true => $simulated,

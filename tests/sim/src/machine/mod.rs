@@ -3,7 +3,7 @@
 //! The program under test runs unchanged, with all its threads. This module defines the functions of libc for time, randomness,
 //! threads and waiting, which replace those of libc when the program is linked. One thread runs at a time, and time passes only
 //! when none can run. Needs Linux on x86-64 with glibc.
-#![allow(unsafe_code)]
+#![allow(unsafe_code, unsafe_op_in_unsafe_fn)]
 
 pub mod addresses;
 mod calls;
@@ -101,4 +101,10 @@ pub fn note(text: &str) {
 /// A hash of all events and thread switches so far, to compare runs.
 pub fn event_hash() -> u64 {
     scheduler().event_hash()
+}
+
+/// Sets an environment variable. Call it before the simulation begins.
+pub fn set_variable(name: &str, value: &str) {
+    // SAFETY: The process has no other thread yet, so nothing reads the environment meanwhile.
+    unsafe { std::env::set_var(name, value) }
 }

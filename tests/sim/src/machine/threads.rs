@@ -41,7 +41,7 @@ extern "C" fn run(start: *mut c_void) -> *mut c_void {
     result
 }
 
-extern "C" {
+unsafe extern "C" {
     /// The range of the program's own code, defined by the linker.
     static __executable_start: u8;
     static etext: u8;
@@ -52,7 +52,7 @@ fn is_rust(main: Main) -> bool {
     (&raw const __executable_start as usize..&raw const etext as usize).contains(&(main as usize))
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_create(
     out: *mut libc::pthread_t,
     attributes: *const libc::pthread_attr_t,
@@ -79,7 +79,7 @@ unsafe extern "C" fn pthread_create(
     0
 }
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_join(thread: libc::pthread_t, out: *mut *mut c_void) -> c_int {
     if is_simulated() {
         // The last one, since handles are reused.
