@@ -26,6 +26,13 @@ pub(super) fn save_as<T>(
     file: &Path,
     write: impl FnOnce(&Path, &mut SyncedFile<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    // The rename would put a file in the place of a link, a pipe or a device, instead of writing to it.
+    if fs::symlink_metadata(file).is_ok_and(|found| !found.is_file()) {
+        let name = file.display();
+        return Err(Failure::usage(format!(
+            "{name} is not a regular file: give the path that a link leads to, or - for standard output"
+        )));
+    }
     let mut partial = file.as_os_str().to_owned();
     // A process ID would repeat in containers, where a killed command may have left its file.
     partial.push(format!(".partial-{:016x}", fastrand::u64(..)));

@@ -46,6 +46,26 @@ fn backups_in_files_and_pipes_have_the_hash_that_sha256sum_prints() {
     );
 }
 
+#[test]
+fn a_backup_replaces_no_link_and_no_pipe() {
+    let cluster = Cluster::start(1);
+    let [earlier, link, pipe] = ["earlier", "link", "pipe"].map(|name| cluster.dir().join(name));
+    fs::write(&earlier, "content").unwrap();
+    std::os::unix::fs::symlink(&earlier, &link).unwrap();
+    succeeds(Command::new("mkfifo").arg(&pipe));
+    for target in [&link, &pipe] {
+        for flags in [&[][..], &["--format", "etcd"]] {
+            fails(
+                client(&cluster, &["backup", "save"]).args(flags).arg(target),
+                2,
+                &["is not a regular file"],
+            );
+            assert!(!fs::symlink_metadata(target).unwrap().is_file());
+        }
+    }
+    assert_eq!(fs::read(&earlier).unwrap(), b"content");
+}
+
 /// Saves `file` from a server that sends `body`, which is less than it has announced if `announced_bytes` says so.
 fn save_from_server(file: &Path, format: &str, body: &[u8], announced_bytes: usize, words: &[&str]) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
