@@ -43,6 +43,7 @@ struct Settled {
 pub(super) async fn keep_equal(session: Session<'_>) -> Infallible {
     let Session { standby, source, .. } = session;
     if standby.replica.store().follow().taken().is_none() {
+        // This never returns.
         pending().await
     }
     while standby.replica.store().follow().check_readable().is_err() {

@@ -45,18 +45,23 @@ impl<'a> Session<'a> {
     /// Commits what is staged, once the disk has room for it. A commit writes all of it a second time, and a disk that fills up meanwhile
     /// stops the node.
     pub async fn commit(&self, sequence: u64) -> Result<(), Failure> {
-        let state = &self.standby.state;
-        let follow = self.standby.replica.store().follow();
-        let bytes = follow.staging().map_or(0, |staging| staging.bytes);
-        while state.options.disk_budget.plan().delete_bytes < bytes {
-            let name = &state.info.name;
-            let problem = format!(
-                "{name} needs {bytes} free bytes to commit what it has received: free space on all nodes"
-            );
-            self.note_problem(Some(&problem)).await?;
+        while let Err(problem) = self.check_room_for_commit() {
+            self.note_problem(Some(&problem.to_string())).await?;
             sleep(SPACE_POLL).await;
         }
         self.propose(FollowStep::Commit { sequence }).await
+    }
+
+    pub fn check_room_for_commit(&self) -> Result<(), Failure> {
+        let state = &self.standby.state;
+        let bytes = self.standby.replica.store().follow().staging().map_or(0, |staging| staging.bytes);
+        if state.options.disk_budget.plan().delete_bytes >= bytes {
+            return Ok(());
+        }
+        let name = &state.info.name;
+        Err(Failure::NoRoom(format!(
+            "{name} needs {bytes} free bytes to commit what it has received: free space on all nodes"
+        )))
     }
 
     /// Returns how long the source may take for a page, or for events that it is known to have.

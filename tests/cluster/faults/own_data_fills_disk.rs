@@ -215,6 +215,32 @@ fn a_standby_skips_deleted_values_for_which_it_never_had_space() {
     standby.assert_running();
 }
 
+/// A copy of the new values does not fit beside the old ones.
+#[test]
+fn a_standby_returns_to_the_stream_after_another_program_has_filled_its_disk() {
+    let _turn = Turn::alone();
+    let etcd_addr = format!("127.0.0.1:{}", crate::support::ports::free());
+    let Some(source) = Nodes::start_with(&[4 * DISK_MIB], &[("VAULTDB_ETCD_ADDR", &etcd_addr)]) else {
+        return;
+    };
+    let Some(mut standby) = Nodes::start(&[DISK_MIB]) else { return };
+    output_of(&standby.cluster, &format!("follow start --from http://{etcd_addr}"));
+    let mib = DISK_MIB / 2;
+    source.write(1, 0);
+    standby.check(0, 0, 0);
+    source.write(mib, 0);
+    standby.check(0, 4 * mib - 1, 0);
+    standby.disks[0].leave(16 * MIB);
+    source.write(mib, 1);
+    eventually("the standby begins a copy", LIMIT, || {
+        let status = output_of(&standby.cluster, "follow status");
+        status.contains("copying").then_some(()).ok_or(status)
+    });
+    standby.disks[0].clear();
+    standby.check(0, 4 * mib - 1, 1);
+    standby.assert_running();
+}
+
 fn delete_all_and_check_follower(nodes: &mut Nodes) {
     nodes.delete("odd/");
     nodes.delete("even/");
