@@ -36,7 +36,11 @@ fn free_up(
     bytes: u64,
     may_vacate_for: impl Fn() -> Option<u64>,
 ) -> Result<u64, StorageError> {
-    let free_now = || store.free_bytes().map(|free| free.unwrap_or(u64::MAX));
+    let free_now = || match disk.has_waiting_write() {
+        // The installation would wait behind that write, however small the snapshot is.
+        true => Ok(0),
+        false => store.free_bytes().map(|free| free.unwrap_or(u64::MAX)),
+    };
     let free_soon = || {
         for _ in 0..FREED_CHECKS_MAX {
             if free_now()? >= snapshot_cost(bytes) {
@@ -79,6 +83,15 @@ mod tests {
 
     /// Offers a snapshot that only fits in place of the state, for the second time. Returns what a read then finds.
     fn offer(may_vacate_for: impl Fn(&StateMachine) -> Option<u64>) -> Result<(), StorageError> {
+        offer_of_size(&DiskBudget::default(), |free_bytes| 2 * free_bytes, may_vacate_for)
+    }
+
+    /// `size` gets the free bytes of the disk.
+    fn offer_of_size(
+        disk: &DiskBudget,
+        size: impl Fn(u64) -> u64,
+        may_vacate_for: impl Fn(&StateMachine) -> Option<u64>,
+    ) -> Result<(), StorageError> {
         let dir = tempfile::tempdir().expect("a directory");
         let store = StateMachine::open(dir.path(), StoreOptions::default())?;
         let set = Command::Set { pairs: vec![(Key::new("k").expect("short"), "v".into())] };
@@ -89,9 +102,8 @@ mod tests {
         let sparse = std::fs::File::create(dir.path().join("rocksdb/000001/sparse")).expect("created");
         sparse.set_len(3 * free_bytes).expect("it takes no space");
 
-        let disk = DiskBudget::default();
         disk.set_snapshot_missing(1);
-        make_room(&store, &disk, 2 * free_bytes, || may_vacate_for(&store)).expect_err("nothing is freed");
+        make_room(&store, disk, size(free_bytes), || may_vacate_for(&store)).expect_err("nothing is freed");
         store.view().map(drop)
     }
 
@@ -101,6 +113,14 @@ mod tests {
         let until_released =
             |store: &StateMachine| store.current_snapshot()?.has_files().then_some(APPLIED + 1);
         offer(until_released).expect("the state is there");
+    }
+
+    #[test]
+    fn the_state_gives_way_to_a_small_snapshot_while_a_write_waits_for_space() {
+        let disk = DiskBudget::default();
+        let _wait = disk.begin_wait();
+        let read = offer_of_size(&disk, |_| 1, |_| Some(APPLIED + 1));
+        assert!(matches!(read, Err(StorageError::AwaitingSnapshot)));
     }
 
     /// No leader would send the snapshot, so the node must be rebuilt.

@@ -221,6 +221,11 @@ impl DiskBudget {
         SpaceWait(self)
     }
 
+    /// Returns whether a write has found the disk full, and waits for space.
+    pub fn has_waiting_write(&self) -> bool {
+        self.state().waiting_writes > 0
+    }
+
     pub fn store(&self) -> StoreSpace {
         self.state().store
     }
