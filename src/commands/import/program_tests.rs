@@ -111,6 +111,7 @@ fn yaml_that_is_unclear_or_too_large_is_refused() {
         (&format!("a: &a {}\nb: [{}]", "x".repeat(1 << 20), "*a,".repeat(40)), "aliases repeat"),
         ("data: {a: !!binary MQ==}", "tags"),
         ("data: {a: 'x", "not valid YAML"),
+        ("data:\n  a: [\n  ]", "indent each line of a value"),
         ("data:\n  a: x\0y", "zero byte"),
         (&format!("x: {}{}", "[".repeat(200), "]".repeat(200)), "100 levels"),
         (&format!("x:\n{}", "-\n".repeat(250_000)), "250000 values"),

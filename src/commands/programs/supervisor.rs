@@ -250,7 +250,8 @@ fn spawn(command: &mut Command, input: Option<PipeReader>) -> io::Result<Pid> {
     match spawn_in_new_group(command) {
         // A script without `#!` is one for the shell, as with execvp(3). The shell's own `exec` searches PATH for it.
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
-            let mut shell = to_command(&["/bin/sh".into()]);
+            let mut shell = Command::new("/bin/sh");
+            withhold_token(&mut shell);
             shell.args(["-c", r#"exec "$0" "$@""#]).arg(command.get_program()).args(command.get_args());
             shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
             spawn_in_new_group(&mut shell).map_err(|_| error)

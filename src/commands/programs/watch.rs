@@ -15,7 +15,7 @@ use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::Revision;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{is_terminal, print_part, remark, show_key, to_json, Output};
+use crate::commands::output::{print_part, remark, show_key, to_json, Output};
 use crate::commands::prefix::PrefixArgs;
 use crate::commands::programs::bursts::{watch_ended, Burst, Bursts, Watched};
 use crate::commands::programs::stopping::Policy;
@@ -93,18 +93,13 @@ impl WatchArgs {
         Ok(())
     }
 
-    /// As for other commands, a single word after `--` is an argument that may begin with a dash.
+    /// As for other commands, a prefix that begins with a dash follows `--`. Any other word there is a command.
     fn prefix(&self) -> Result<&[u8], Failure> {
         let advice = "to run a command, give a prefix before --, or '' for all keys";
         match (self.prefix.given()?, &self.command[..]) {
             (Some(prefix), _) => Ok(prefix),
             (None, []) => Ok(&[]),
-            (None, [prefix]) if !self.initial => {
-                if is_terminal() {
-                    remark(&format!("watching the prefix {}; {advice}", show_key(prefix.as_bytes())));
-                }
-                Ok(prefix.as_bytes())
-            }
+            (None, [prefix]) if !self.initial && prefix.as_bytes().starts_with(b"-") => Ok(prefix.as_bytes()),
             (None, _) => Err(Failure::usage(advice)),
         }
     }

@@ -74,6 +74,7 @@ fn any_key_and_value_can_be_passed_on_and_mistakes_are_named() {
     );
     fails(&mut watch(&cluster, &once, "exit 5"), 5, &["sh failed with exit code 5 at revision 2"]);
     fails(client(&cluster, &["watch"]).args(once).args(["--", "/no/such"]), 127, &["cannot start /no/such"]);
+    fails(&mut client(&cluster, &["watch", "--", "true"]), 2, &["give a prefix before --"]);
     fails(&mut watch(&cluster, &[], "true"), 2, &["give a prefix"]);
     // As in release 0.3.0, this is a prefix.
     assert!(succeeds(client(&cluster, &["watch"]).args(&once[1..]).args(["--", "-a"])).starts_with(b"2 set "));

@@ -25,6 +25,10 @@ fn invalid(text: &str, skipped: u64, error: &ScanError) -> BadLine {
     let invalid = BadLine::new(line, format!("it is not valid YAML: {}", error.info()));
     match find_false_space(text, skipped) {
         Some(line) => invalid.with_advice(format!("line {line} has {FALSE_SPACE}")),
+        // YAML 1.2 demands this, but many programs do not.
+        None if error.info().contains("invalid indentation") => invalid.with_advice(
+            "indent each line of a value further than its key, also a closing bracket or quote".to_owned(),
+        ),
         None => invalid,
     }
 }
