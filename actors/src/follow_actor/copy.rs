@@ -78,17 +78,18 @@ impl<'a> Copy<'a> {
         Ok(Self { comparison, revision, stager })
     }
 
-    /// Stages the rest of the copy, and returns the sequence number for its commit.
-    pub async fn stage(self) -> Result<u64, Failure> {
+    pub async fn finish(self) -> Result<(), Failure> {
         let Self { comparison, revision, stager } = self;
         let complete = async {
             stager.stage_keys(comparison, revision).await?;
             stager.wait_until_whole().await
         };
-        tokio::select! {
-            Err(failure) = stager.amend() => Err(failure),
-            sequence = complete => Ok(*sequence?),
-        }
+        let sequence = tokio::select! {
+            Err(failure) = stager.amend() => return Err(failure),
+            sequence = complete => *sequence?,
+        };
+        stager.session.commit(sequence).await?;
+        stager.session.note_progress().await
     }
 }
 

@@ -28,9 +28,6 @@ pub(super) enum Failure {
     /// A new copy helps once the key is gone.
     #[error("{reason}")]
     Oversized { key: Bytes, reason: String },
-    /// What is staged cannot be committed until there is more disk space.
-    #[error("{0}")]
-    NoRoom(String),
     /// The source is not the one whose keys this cluster has.
     #[error("{0}")]
     Incompatible(String),
@@ -74,7 +71,6 @@ impl From<Failure> for FollowError {
             Failure::Gap(_)
             | Failure::Behind(_)
             | Failure::Oversized { .. }
-            | Failure::NoRoom(_)
             | Failure::Incompatible(_)
             | Failure::NotApplied(_) => FollowError::Conflict { reason },
             Failure::Read(error) => error.into(),

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use tokio::time::sleep;
-use vaultdb_kv::follow::{FollowOutcome, FollowStep, Phase, StagingKind};
+use vaultdb_kv::follow::{FollowOutcome, FollowStep, KeyChange, Phase};
 use vaultdb_kv::{Backoff, Consistency, Revision, WriteError};
 
+use super::comparison::{Comparison, Revisions};
 use super::connection::{check_not_behind, Connection};
 use super::copy::Copy;
 use super::failure::Failure;
@@ -21,7 +22,7 @@ use super::{leases, lineage, stream};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// One lost connection is no problem: members of the source restart.
 const UNREPORTED_FAILURES_MAX: u32 = 1;
-/// After this many refusals for lack of space, which take about ten seconds, the standby tries another way to the source's state.
+/// After this many refusals for lack of space, which take about ten seconds, a new copy skips what the source has deleted meanwhile.
 const SPACE_REFUSALS_MAX: u32 = 10;
 
 pub(super) async fn replicate(session: Session<'_>) -> Infallible {
@@ -32,7 +33,6 @@ pub(super) async fn replicate(session: Session<'_>) -> Infallible {
         oversized: None,
         lacks_space: false,
         copied_for_space: 0,
-        is_copy_optional: false,
     };
     loop {
         let Err(failure) = replication.attempt().await;
@@ -54,10 +54,8 @@ struct Replication<'a> {
     oversized: Option<Bytes>,
     /// The last attempts were refused for lack of space.
     lacks_space: bool,
-    /// The revision of the source at which that has last begun a copy. Another one at the same revision would not fit either.
+    /// The revision of the source at which a copy was last considered for that reason. At the same revision, it would not fit either.
     copied_for_space: Revision,
-    /// The current copy was begun only to save space, so the stream could continue instead.
-    is_copy_optional: bool,
 }
 
 impl Replication<'_> {
@@ -65,9 +63,6 @@ impl Replication<'_> {
         let Session { standby, source, .. } = self.session;
         // A new leader may not have applied all that the last one proposed.
         standby.replica.read_barrier(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
-        if self.lacks_space && self.is_copy_optional {
-            self.return_to_stream().await?;
-        }
         let (position, state) = (standby.replica.store().revision(), standby.replica.store().follow());
         let mut connection = standby.dial(source, &self.turn).await?;
         let head = &connection.first_head;
@@ -76,10 +71,9 @@ impl Replication<'_> {
         }
         check_not_behind(head, state.staging().map_or(position, |staging| staging.revision))?;
         if self.lacks_space && head.revision > self.copied_for_space {
-            // A copy skips what the source has deleted meanwhile.
+            self.needs_new_copy |=
+                state.phase() == Phase::Copying || self.has_room_for_copy(&connection, position).await?;
             self.copied_for_space = head.revision;
-            self.is_copy_optional = state.phase() == Phase::Following && !self.needs_new_copy;
-            self.needs_new_copy = true;
             self.session.failures.set(0);
         }
         self.check_oversized(&connection).await?;
@@ -91,14 +85,7 @@ impl Replication<'_> {
         if self.needs_new_copy || state.phase() == Phase::Copying {
             let copy = Copy::open(&self.session, &connection, &state, position, !self.needs_new_copy).await?;
             self.needs_new_copy = false;
-            let sequence = copy.stage().await?;
-            if self.is_copy_optional {
-                // A commit would wait for space, which the stream may not need.
-                self.session.check_room_for_commit()?;
-            }
-            self.session.commit(sequence).await?;
-            self.is_copy_optional = false;
-            self.session.note_progress().await?;
+            copy.finish().await?;
         }
         tokio::select! {
             failure = self.stream(&connection) => failure,
@@ -106,20 +93,26 @@ impl Replication<'_> {
         }
     }
 
-    /// Discards an optional copy that does not fit. A copy needs space for old and new values together, and the stream does not.
-    async fn return_to_stream(&mut self) -> Result<(), Failure> {
-        let store = self.session.standby.replica.store();
-        let after = store.revision();
-        let sequence = store.follow().sequence;
-        // An empty revision takes the place of the staged copy, until the next step of the stream replaces it.
-        let discard =
-            FollowStep::BeginStaging { sequence, after, revision: after + 1, kind: StagingKind::Revision };
-        self.session.propose(discard).await?;
-        self.is_copy_optional = false;
-        self.needs_new_copy = false;
-        self.lacks_space = false;
-        self.session.failures.set(0);
-        Ok(())
+    /// Returns whether a copy would fit into the free space. A copy cannot be abandoned, and it needs room for old and new values together.
+    async fn has_room_for_copy(&self, connection: &Connection, position: Revision) -> Result<bool, Failure> {
+        let standby = self.session.standby;
+        let free_bytes = standby.state.options.disk_budget.plan().free_bytes;
+        let revisions = Revisions { local: position, source: connection.first_head.revision };
+        let mut comparison =
+            Comparison::begin(standby, connection, revisions, None, self.session.patience()).await?;
+        let mut needed_bytes = 0;
+        while let Some(stretch) = comparison.next().await? {
+            let puts = stretch.changes.iter().filter(|change| change.put.is_some());
+            // Each value is written twice: when it is staged, and by the commit.
+            needed_bytes += 2 * puts.map(KeyChange::bytes).sum::<usize>() as u64;
+            if needed_bytes > free_bytes {
+                log::warn!(
+                    "the changes of the source wait for disk space, and a new copy would not fit either"
+                );
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn stream(&self, connection: &Connection) -> Result<Infallible, Failure> {
@@ -146,8 +139,7 @@ impl Replication<'_> {
     async fn react(&mut self, failure: Failure) -> Result<(), Failure> {
         let (session, reason) = (&self.session, failure.to_string());
         let is_repeated = session.failures.get() > UNREPORTED_FAILURES_MAX;
-        let is_out_of_space =
-            matches!(failure, Failure::NoRoom(_) | Failure::Write(WriteError::OutOfSpace(_)));
+        let is_out_of_space = matches!(failure, Failure::Write(WriteError::OutOfSpace(_)));
         self.lacks_space = is_out_of_space && session.failures.get() >= SPACE_REFUSALS_MAX;
         let is_problem = match failure {
             Failure::Incompatible(_) => return session.propose(FollowStep::halt(&reason)).await,
@@ -165,10 +157,7 @@ impl Replication<'_> {
                 is_repeated
             }
             Failure::NotApplied(FollowOutcome::Stale) => false,
-            Failure::Refused(_)
-            | Failure::NotApplied(_)
-            | Failure::NoRoom(_)
-            | Failure::Write(WriteError::OutOfSpace(_)) => true,
+            Failure::Refused(_) | Failure::NotApplied(_) | Failure::Write(WriteError::OutOfSpace(_)) => true,
             Failure::Unavailable(_) | Failure::Behind(_) | Failure::Read(_) | Failure::Write(_) => {
                 is_repeated
             }

@@ -1,7 +1,7 @@
 //! Holds the state that a leader keeps between its attempts to follow the source.
 
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use vaultdb_kv::follow::{FollowStep, Source};
@@ -14,6 +14,8 @@ use super::standby::Standby;
 /// A source that prepares a huge revision looks like a dead connection. So each silence doubles the patience, up to this.
 const PATIENCE_MAX: Duration = Duration::from_secs(96);
 const SPACE_POLL: Duration = Duration::from_millis(250);
+/// A node that is short of space gets this long to free some. After a failed compaction, RocksDB alone needs half of it.
+const FREEING_TIME: Duration = Duration::from_secs(15);
 
 pub(super) struct Session<'a> {
     pub standby: &'a Standby,
@@ -24,6 +26,8 @@ pub(super) struct Session<'a> {
     /// A large revision whose keys ascend only in its first parts.
     pub unsorted: Cell<Option<Revision>>,
     patience: Cell<Duration>,
+    /// The time since which no step has found the disk open for values.
+    short_since: Cell<Option<Instant>>,
 }
 
 impl<'a> Session<'a> {
@@ -35,33 +39,45 @@ impl<'a> Session<'a> {
             failures: Cell::new(0),
             unsorted: Cell::new(None),
             patience: Cell::new(CALL_TIMEOUT),
+            short_since: Cell::new(None),
         }
     }
 
     pub async fn propose(&self, step: FollowStep) -> Result<(), Failure> {
+        if step.grows() {
+            self.wait_while_freeing().await;
+        }
         self.standby.propose(self.epoch, step).await
+    }
+
+    /// Lets a node that is short of space free its history first. Further values would take the headroom that its compactions need for that.
+    async fn wait_while_freeing(&self) {
+        while !self.standby.state.options.disk_budget.plan().is_open() {
+            let since = self.short_since.get().unwrap_or_else(Instant::now);
+            self.short_since.set(Some(since));
+            if since.elapsed() >= FREEING_TIME {
+                return;
+            }
+            sleep(SPACE_POLL).await;
+        }
+        self.short_since.set(None);
     }
 
     /// Commits what is staged, once the disk has room for it. A commit writes all of it a second time, and a disk that fills up meanwhile
     /// stops the node.
     pub async fn commit(&self, sequence: u64) -> Result<(), Failure> {
-        while let Err(problem) = self.check_room_for_commit() {
-            self.note_problem(Some(&problem.to_string())).await?;
+        let state = &self.standby.state;
+        let follow = self.standby.replica.store().follow();
+        let bytes = follow.staging().map_or(0, |staging| staging.bytes);
+        while state.options.disk_budget.plan().delete_bytes < bytes {
+            let name = &state.info.name;
+            let problem = format!(
+                "{name} needs {bytes} free bytes to commit what it has received: free space on all nodes"
+            );
+            self.note_problem(Some(&problem)).await?;
             sleep(SPACE_POLL).await;
         }
         self.propose(FollowStep::Commit { sequence }).await
-    }
-
-    pub fn check_room_for_commit(&self) -> Result<(), Failure> {
-        let state = &self.standby.state;
-        let bytes = self.standby.replica.store().follow().staging().map_or(0, |staging| staging.bytes);
-        if state.options.disk_budget.plan().delete_bytes >= bytes {
-            return Ok(());
-        }
-        let name = &state.info.name;
-        Err(Failure::NoRoom(format!(
-            "{name} needs {bytes} free bytes to commit what it has received: free space on all nodes"
-        )))
     }
 
     /// Returns how long the source may take for a page, or for events that it is known to have.

@@ -115,7 +115,7 @@ impl FollowStep {
         matches!(self, FollowStep::Start { .. } | FollowStep::StartWithCredentials { .. })
     }
 
-    pub(crate) fn grows(&self) -> bool {
+    pub fn grows(&self) -> bool {
         match self {
             FollowStep::Stage { .. } | FollowStep::Amend { .. } | FollowStep::Commit { .. } => true,
             FollowStep::Apply { changes, .. } => changes.iter().any(|change| change.put.is_some()),

@@ -217,7 +217,7 @@ fn a_standby_skips_deleted_values_for_which_it_never_had_space() {
 
 /// A copy of the new values does not fit beside the old ones.
 #[test]
-fn a_standby_returns_to_the_stream_after_another_program_has_filled_its_disk() {
+fn a_standby_catches_up_after_another_program_has_filled_its_disk() {
     let _turn = Turn::alone();
     let etcd_addr = format!("127.0.0.1:{}", crate::support::ports::free());
     let Some(source) = Nodes::start_with(&[4 * DISK_MIB], &[("VAULTDB_ETCD_ADDR", &etcd_addr)]) else {
@@ -230,11 +230,15 @@ fn a_standby_returns_to_the_stream_after_another_program_has_filled_its_disk() {
     standby.check(0, 0, 0);
     source.write(mib, 0);
     standby.check(0, 4 * mib - 1, 0);
-    standby.disks[0].leave(16 * MIB);
+    standby.cluster.pause(0);
     source.write(mib, 1);
-    eventually("the standby begins a copy", LIMIT, || {
-        let status = output_of(&standby.cluster, "follow status");
-        status.contains("copying").then_some(()).ok_or(status)
+    standby.disks[0].leave(4 * MIB);
+    standby.cluster.resume(0);
+    eventually("the standby has considered a copy", LIMIT, || {
+        // The other program also takes the space that the node frees.
+        standby.disks[0].leave(4 * MIB);
+        let log = standby.cluster.nodes[0].log_text();
+        log.contains("a new copy would not fit either").then_some(()).ok_or("no such line".to_owned())
     });
     standby.disks[0].clear();
     standby.check(0, 4 * mib - 1, 1);
