@@ -71,9 +71,11 @@ impl Replication<'_> {
         }
         check_not_behind(head, state.staging().map_or(position, |staging| staging.revision))?;
         if self.lacks_space && head.revision > self.copied_for_space {
+            // A copy that has begun already starts over in any case, since the source may have less data now.
             self.needs_new_copy |=
                 state.phase() == Phase::Copying || self.has_room_for_copy(&connection, position).await?;
             self.copied_for_space = head.revision;
+            // The next attempts get the full number of refusals.
             self.session.failures.set(0);
         }
         self.check_oversized(&connection).await?;
@@ -93,7 +95,7 @@ impl Replication<'_> {
         }
     }
 
-    /// Returns whether a copy would fit into the free space. A copy cannot be abandoned, and it needs room for old and new values together.
+    /// Returns whether a copy would fit into the free space. A copy needs room for old and new values together, so the stream is preferred.
     async fn has_room_for_copy(&self, connection: &Connection, position: Revision) -> Result<bool, Failure> {
         let standby = self.session.standby;
         let free_bytes = standby.state.options.disk_budget.plan().free_bytes;
