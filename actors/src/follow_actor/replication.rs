@@ -32,7 +32,7 @@ pub(super) async fn replicate(session: Session<'_>) -> Infallible {
         needs_new_copy: false,
         oversized: None,
         lacks_space: false,
-        copied_for_space: 0,
+        copy_considered_at: 0,
     };
     loop {
         let Err(failure) = replication.attempt().await;
@@ -55,7 +55,7 @@ struct Replication<'a> {
     /// The last attempts were refused for lack of space.
     lacks_space: bool,
     /// The revision of the source at which a copy was last considered for that reason. At the same revision, it would not fit either.
-    copied_for_space: Revision,
+    copy_considered_at: Revision,
 }
 
 impl Replication<'_> {
@@ -70,11 +70,11 @@ impl Replication<'_> {
             return Err(Failure::Incompatible(reason));
         }
         check_not_behind(head, state.staging().map_or(position, |staging| staging.revision))?;
-        if self.lacks_space && head.revision > self.copied_for_space {
-            // A copy that has begun already starts over in any case, since the source may have less data now.
+        if self.lacks_space && head.revision > self.copy_considered_at {
+            // A running copy starts over without a check, because the source may have less data now.
             self.needs_new_copy |=
                 state.phase() == Phase::Copying || self.has_room_for_copy(&connection, position).await?;
-            self.copied_for_space = head.revision;
+            self.copy_considered_at = head.revision;
             // The next attempts get the full number of refusals.
             self.session.failures.set(0);
         }

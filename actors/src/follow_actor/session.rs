@@ -14,7 +14,7 @@ use super::standby::Standby;
 /// A source that prepares a huge revision looks like a dead connection. So each silence doubles the patience, up to this.
 const PATIENCE_MAX: Duration = Duration::from_secs(96);
 const SPACE_POLL: Duration = Duration::from_millis(250);
-/// A node that is short of space gets this long to free some. After a failed compaction, the next one begins within 8 s.
+/// A node that is short of space gets this long to free some. That is enough to repeat one failed compaction.
 const FREEING_TIME: Duration = Duration::from_secs(15);
 
 pub(super) struct Session<'a> {
@@ -26,7 +26,7 @@ pub(super) struct Session<'a> {
     /// A large revision whose keys ascend only in its first parts.
     pub unsorted: Cell<Option<Revision>>,
     patience: Cell<Duration>,
-    /// When a step first found the disk short of space. It is `None` while the disk is open.
+    /// This is the time at which a step first found the disk short of space. It is `None` while the disk is open.
     short_since: Cell<Option<Instant>>,
 }
 

@@ -36,25 +36,25 @@ fn free_up(
     bytes: u64,
     may_vacate_for: impl Fn() -> Option<u64>,
 ) -> Result<u64, StorageError> {
-    let free_now = || match disk.has_waiting_write() {
+    let usable_now = || match disk.has_waiting_write() {
         // The installation would wait behind that write, however small the snapshot is.
         true => Ok(0),
         false => store.free_bytes().map(|free| free.unwrap_or(u64::MAX)),
     };
-    let free_soon = || {
+    let usable_soon = || {
         for _ in 0..FREED_CHECKS_MAX {
-            if free_now()? >= snapshot_cost(bytes) {
+            if usable_now()? >= snapshot_cost(bytes) {
                 break;
             }
             std::thread::sleep(FREED_CHECK_INTERVAL);
         }
-        free_now()
+        usable_now()
     };
-    if free_now()? >= snapshot_cost(bytes) {
+    if usable_now()? >= snapshot_cost(bytes) {
         return Ok(0);
     }
     store.release_snapshot();
-    let free_bytes = free_soon()?;
+    let free_bytes = usable_soon()?;
     let missing = snapshot_cost(bytes).saturating_sub(free_bytes);
     let is_first_offer = disk.snapshot_missing() == 0;
     match disk.plan().room_for_snapshot(bytes, free_bytes, store.vacatable_bytes()?) {
@@ -67,7 +67,7 @@ fn free_up(
             let Some(index) = may_vacate_for() else { return Ok(missing) };
             log::warn!("the snapshot does not fit beside the outdated data of this node: removing that");
             store.vacate(index);
-            Ok(snapshot_cost(bytes).saturating_sub(free_soon()?))
+            Ok(snapshot_cost(bytes).saturating_sub(usable_soon()?))
         }
     }
 }
