@@ -121,18 +121,19 @@ pub(crate) struct PacedIo<T> {
     frames: Frames,
     /// Received, but for a later turn.
     held_back: Bytes,
+    has_written: bool,
 }
 
 impl<T> PacedIo<T> {
     pub(crate) fn new(io: T, intake: Rc<Intake>) -> Self {
         let frames = Frames { rest_bytes: PREFACE.len(), length: 0, length_bytes: 0, in_turn: 0 };
-        Self { io, intake, frames, held_back: Bytes::new() }
+        Self { io, intake, frames, held_back: Bytes::new(), has_written: false }
     }
 }
 
 impl<T: AsyncRead + Unpin> PacedIo<T> {
     fn poll_turn(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { io, intake, frames, held_back } = self;
+        let Self { io, intake, frames, held_back, .. } = self;
         if intake.must_pause() {
             intake.paused.set(Some(cx.waker().clone()));
             return Poll::Pending;
@@ -172,7 +173,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for PacedIo<T> {
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for PacedIo<T> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let Self { io, intake, .. } = self.get_mut();
+        let Self { io, intake, has_written, .. } = self.get_mut();
+        *has_written = true;
         intake.note_write(Pin::new(io).poll_write(cx, bytes))
     }
 
@@ -185,8 +187,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for PacedIo<T> {
         intake.note_write(Pin::new(io).poll_write_vectored(cx, slices))
     }
 
+    /// With vectored writes, a large frame takes one system call instead of two. But if h2 learns of them when it starts, it gathers only
+    /// frames below 256 bytes into one write, instead of those below 1 KiB. So they are announced after the first write.
     fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
+        self.has_written && self.io.is_write_vectored()
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -201,10 +205,15 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for PacedIo<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::FutureExt;
     use tokio::io::{duplex, join, repeat, AsyncReadExt, AsyncWriteExt, DuplexStream};
+    use tokio::net::{TcpListener, TcpStream};
+    use vaultdb_edge::Socket;
 
     use super::*;
+    use crate::any_authority::AnyAuthority;
     use crate::backlog::STREAM_BYTES;
 
     /// The client sends empty frames without end.
@@ -221,6 +230,18 @@ mod tests {
     fn turn(io: &mut (impl AsyncRead + Unpin)) -> usize {
         let reads = std::iter::from_fn(|| io.read(&mut [0; 100]).now_or_never());
         reads.map(|bytes| bytes.expect("it is endless")).sum::<usize>() / FRAME_HEAD_BYTES
+    }
+
+    #[tokio::test]
+    async fn writes_to_a_socket_are_vectored_after_the_first() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
+        let timeout = Duration::from_secs(60);
+        let socket = AnyAuthority::new(Socket::new(stream, timeout, timeout));
+        let mut io = PacedIo::new(socket, Intake::new(Rc::new(Pool::new(STREAM_BYTES))));
+        assert!(!io.is_write_vectored());
+        io.write_all(b"settings").await.expect("the socket has room");
+        assert!(io.is_write_vectored());
     }
 
     #[test]
