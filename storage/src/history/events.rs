@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use vaultdb_kv::{failpoint, Interest, KeyEvents, Refusal, Revision};
 
+use super::event_blobs::EventBlobs;
 use super::reader::Reader;
 use crate::error::ReadFailure;
 use crate::state::record::{Event, Position};
@@ -30,6 +31,7 @@ pub(crate) fn read(
     // What was kept before the current revision.
     let (mut earlier_events, mut earlier_bytes) = (0, 0);
     let mut lookup = reader.lookup()?;
+    let mut blobs = EventBlobs::default();
     reader.engine()?.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
         let Position { revision, index } = event.position();
         let is_full =
@@ -47,10 +49,12 @@ pub(crate) fn read(
         reader.advance()?;
         passed += 1;
         passed_bytes += event.bytes();
-        let Some(event) = lookup.load(event, interest(event.key.as_bytes()))? else {
+        let deferred_bytes = blobs.bytes;
+        let defer = |side, record| blobs.defer(reader, read.events.len(), side, record);
+        let Some(event) = lookup.load_with(event, interest(event.key.as_bytes()), defer)? else {
             return Ok(true);
         };
-        bytes += event.bytes();
+        bytes += event.bytes() + blobs.bytes - deferred_bytes;
         if bytes - earlier_bytes > bytes_max && read.events.len() > earlier_events {
             read.events.truncate(earlier_events);
             read.next = revision;
@@ -59,6 +63,7 @@ pub(crate) fn read(
         read.events.push(event);
         Ok(true)
     })?;
+    blobs.fill(reader, &mut read.events)?;
     let from = if failpoint::is_on("watch-skips-compacted") { read.next } else { from };
     reader.check_events_intact(from).map(|()| read)
 }

@@ -5,6 +5,7 @@
 pub(crate) mod change_log;
 pub(crate) mod cleanup;
 pub(crate) mod diff;
+mod event_blobs;
 pub(crate) mod events;
 mod head_lookup;
 mod heads;

@@ -81,7 +81,12 @@ impl Reader {
         }
     }
 
-    fn compacted(&self) -> ReadFailure {
+    /// The cleanup may remove what the oldest intact revision has replaced after its event was read. That must not end a watch.
+    pub(super) fn may_lack_previous(&self, revision: Revision) -> bool {
+        revision == self.shared.intact_from.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn compacted(&self) -> ReadFailure {
         Refusal::Compacted { oldest: self.span.oldest.max(self.shared.intact_from.load(Ordering::SeqCst)) }
             .into()
     }
@@ -218,6 +223,13 @@ pub(crate) struct EventLookup<'r> {
     find: FindEvent<'r>,
 }
 
+/// One of the two records of an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Before,
+    After,
+}
+
 impl EventLookup<'_> {
     /// Returns an event with the values that are wanted.
     pub(crate) fn load(
@@ -225,28 +237,36 @@ impl EventLookup<'_> {
         event: &Event,
         interest: Interest,
     ) -> Result<Option<KeyEvent>, ReadFailure> {
-        let before = match interest {
-            Interest::None => return Ok(None),
-            Interest::Event => None,
-            Interest::EventAndBefore => self.load_previous_if_kept(event)?,
-        };
-        let key = event.key.clone();
-        let after = self.reader.load(event.record.clone())?;
-        let revision = event.position().revision;
-        let new_lease = event.new_lease.clone();
-        Ok(Some(KeyEvent { key, revision, time_ms: event.time_ms, before, after, new_lease }))
+        let reader = self.reader;
+        self.load_with(event, interest, |_, record| reader.load(record))
     }
 
-    /// The cleanup may remove what the oldest intact revision has replaced after its event was read. That must not end a watch.
-    fn load_previous_if_kept(&mut self, event: &Event) -> Result<Option<Versioned>, ReadFailure> {
-        match self.load_previous(event) {
-            Err(ReadFailure::Refused(Refusal::Compacted { .. }))
-                if event.position().revision == self.reader.shared.intact_from.load(Ordering::SeqCst) =>
-            {
-                Ok(None)
-            }
-            loaded => loaded,
-        }
+    /// Like [`EventLookup::load`], with a function that takes the place of [`Reader::load`].
+    pub(super) fn load_with(
+        &mut self,
+        event: &Event,
+        interest: Interest,
+        mut load: impl FnMut(Side, Record) -> Result<Option<Versioned>, ReadFailure>,
+    ) -> Result<Option<KeyEvent>, ReadFailure> {
+        let revision = event.position().revision;
+        let previous = match interest {
+            Interest::None => return Ok(None),
+            Interest::Event => Ok(None),
+            Interest::EventAndBefore => self.previous(event),
+        };
+        let before =
+            match previous.and_then(|found| found.map_or(Ok(None), |record| load(Side::Before, record))) {
+                Err(ReadFailure::Refused(Refusal::Compacted { .. }))
+                    if self.reader.may_lack_previous(revision) =>
+                {
+                    None
+                }
+                loaded => loaded?,
+            };
+        let key = event.key.clone();
+        let after = load(Side::After, event.record.clone())?;
+        let new_lease = event.new_lease.clone();
+        Ok(Some(KeyEvent { key, revision, time_ms: event.time_ms, before, after, new_lease }))
     }
 
     /// Returns the key as it was before an event.

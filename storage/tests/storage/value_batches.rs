@@ -1,8 +1,8 @@
-//! What a range that is read in pages needs: its values in batches, and the age of its revision.
+//! Values that are read in batches, for ranges and for events, and the age of a revision.
 
 use std::time::Duration;
 
-use vaultdb_kv::{version, Command, KeyBounds, ListItem, Revision};
+use vaultdb_kv::{version, Command, Interest, KeyBounds, ListItem, Revision};
 use vaultdb_storage::{StateMachine, StoreOptions, ValueBatch};
 
 use crate::common::history::{apply, open_history, set};
@@ -23,7 +23,7 @@ fn read_in_batches(store: &StateMachine, revision: Revision, reverse: bool) -> P
 }
 
 #[test]
-fn each_key_gets_its_own_value_from_a_record_from_memory_or_from_the_disk() {
+fn each_key_and_event_gets_its_own_value_from_a_record_from_memory_or_from_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = StateMachine::open(dir.path(), StoreOptions::default()).unwrap();
     apply(&store, &[Command::RaiseVersion { to: version::PEER_MIN }]);
@@ -55,6 +55,22 @@ fn each_key_gets_its_own_value_from_a_record_from_memory_or_from_the_disk() {
         expected.reverse();
         assert!(read_in_batches(&store, revision, true) == expected, "in reverse at {revision}");
     }
+
+    // The limit counts the blobs, although they are read last.
+    let (history, bytes_max) = (open_history(&store, true).unwrap(), 100_000);
+    let mut rewritten = numbers.step_by(4);
+    let mut from = first + 1;
+    while from <= second {
+        let read = history.events_within(from, bytes_max, |_| Interest::EventAndBefore).unwrap();
+        assert!(read.events.iter().map(|event| event.bytes()).sum::<usize>() < bytes_max + 20_000);
+        for event in read.events {
+            let number = rewritten.next().unwrap();
+            assert!(event.before.unwrap().value == value(number, 0), "before {number}");
+            assert!(event.after.unwrap().value == value(number, 1), "after {number}");
+        }
+        from = read.next;
+    }
+    assert_eq!(rewritten.next(), None);
 }
 
 #[test]
