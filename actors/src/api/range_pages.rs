@@ -249,7 +249,7 @@ impl Cursor {
             }
             Ok(true)
         })?;
-        history.drain(batch, |item| encode(item, &mut body))?;
+        history.drain(batch, self.revision, |item| encode(item, &mut body))?;
         if body.len() < body.capacity() / 2 {
             body = body.as_slice().into();
         }

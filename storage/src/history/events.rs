@@ -49,12 +49,13 @@ pub(crate) fn read(
         reader.advance()?;
         passed += 1;
         passed_bytes += event.bytes();
-        let deferred_bytes = blobs.bytes;
+        let earlier_blob_bytes = blobs.bytes;
         let defer = |side, record| blobs.defer(reader, read.events.len(), side, record);
         let Some(event) = lookup.load_with(event, interest(event.key.as_bytes()), defer)? else {
             return Ok(true);
         };
-        bytes += event.bytes() + blobs.bytes - deferred_bytes;
+        // The deferred blobs of the event are still empty, so its own size lacks them.
+        bytes += event.bytes() + (blobs.bytes - earlier_blob_bytes);
         if bytes - earlier_bytes > bytes_max && read.events.len() > earlier_events {
             read.events.truncate(earlier_events);
             read.next = revision;

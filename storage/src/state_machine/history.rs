@@ -161,13 +161,16 @@ impl<'s> History<'s> {
         ))
     }
 
-    /// Passes the keys that [`StoredKey::read_with`] has left in a batch to `visit`.
+    /// Passes the keys that [`StoredKey::read_with`] has left in a batch to `visit`. `revision` is that of the scan.
     pub fn drain(
         &self,
         mut batch: ValueBatch,
+        revision: Revision,
         mut visit: impl FnMut(&ListItem<'_>),
     ) -> Result<(), ReadFailure> {
-        self.state.watched(self.reader.drain(&mut batch, &mut visit))
+        self.state.watched(self.reader.drain(&mut batch, &mut visit))?;
+        // Since the scan, a standby's new copy may have put other values at these positions.
+        self.reader.check_intact(revision)
     }
 
     /// Returns the wanted events from a revision on. One call reads about 1,000 events or 1 MiB, wanted or not, or one larger revision.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vaultdb_kv::{version, Command, Interest, KeyBounds, ListItem, Revision};
-use vaultdb_storage::{StateMachine, StoreOptions, ValueBatch};
+use vaultdb_kv::{version, Command, Interest, KeyBounds, ListItem, Refusal, Revision};
+use vaultdb_storage::{Cleanup, ReadFailure, StateMachine, StoreOptions, ValueBatch};
 
 use crate::common::history::{apply, open_history, set};
 use crate::common::store::{key, mix};
@@ -18,7 +18,7 @@ fn read_in_batches(store: &StateMachine, revision: Revision, reverse: bool) -> P
     history
         .scan(&bounds, revision, reverse, |stored| stored.read_with(&mut batch, &mut keep).map(|()| true))
         .unwrap();
-    history.drain(batch, keep).unwrap();
+    history.drain(batch, revision, keep).unwrap();
     found
 }
 
@@ -71,6 +71,24 @@ fn each_key_and_event_gets_its_own_value_from_a_record_from_memory_or_from_the_d
         from = read.next;
     }
     assert_eq!(rewritten.next(), None);
+}
+
+#[test]
+fn the_last_batch_of_a_scan_fails_if_its_revision_is_removed_meanwhile() {
+    let store = StateMachine::in_memory(StoreOptions::default());
+    apply(&store, &[Command::RaiseVersion { to: version::PEER_MIN }, set([1], vec![1; 1_000])]);
+    let scanned = store.revision();
+    let history = open_history(&store, true).unwrap();
+    let mut batch = ValueBatch::default();
+    let bounds = KeyBounds::prefix(b"key-");
+    history
+        .scan(&bounds, scanned, false, |stored| stored.read_with(&mut batch, |_| ()).map(|()| true))
+        .unwrap();
+
+    apply(&store, &[set([2], "v"), Command::Compact { revision: scanned + 1 }]);
+    assert!(open_history(&store, true).unwrap().clean(scanned + 1, Cleanup::Always).unwrap());
+    let drained = history.drain(batch, scanned, |_| ());
+    assert!(matches!(drained, Err(ReadFailure::Refused(Refusal::Compacted { .. }))), "{drained:?}");
 }
 
 #[test]
