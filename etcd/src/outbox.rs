@@ -19,6 +19,8 @@ use crate::wire::Wire;
 
 /// One connection may hold an eighth of the unsent bytes that the node allows.
 const CONNECTION_SHARE: usize = 8;
+/// Responses have an eighth of those bytes even if events have taken all, so watchers that stop reading hold up no request of others.
+const RESPONSE_SHARE: usize = 8;
 /// Unsent answers to keepalives and scrapes that a connection may have even if the node has no room.
 const RESERVED_BYTES: usize = 16 * 1024;
 /// A client that reads less of a message in a whole period counts as stalled.
@@ -33,6 +35,8 @@ const ROOM_POLL: Duration = Duration::from_millis(20);
 pub(crate) struct Traffic {
     /// Of events and small responses that clients have not read.
     unsent_bytes: AtomicUsize,
+    /// The part of `unsent_bytes` that is events.
+    unsent_event_bytes: AtomicUsize,
     pub(crate) unsent_events: AtomicUsize,
     pub(crate) grpc_sent_bytes: AtomicU64,
     pub(crate) grpc_received_bytes: AtomicU64,
@@ -81,14 +85,33 @@ impl Outbox {
         Self { backlog, traffic, node_bytes_max, bytes, unconfirmed_bytes, period, messages }
     }
 
+    /// Returns whether a response may be added.
     pub(crate) fn has_room(&self) -> bool {
+        self.has_room_for_events() || self.is_within_share() && self.has_room_beside_events()
+    }
+
+    pub(crate) fn has_room_for_events(&self) -> bool {
+        self.is_within_share() && self.traffic.unsent_bytes.load(Relaxed) < self.node_bytes_max
+    }
+
+    fn is_within_share(&self) -> bool {
         self.bytes.get() < self.node_bytes_max / CONNECTION_SHARE
-            && self.traffic.unsent_bytes.load(Relaxed) < self.node_bytes_max
+    }
+
+    fn has_room_beside_events(&self) -> bool {
+        let event_bytes = self.traffic.unsent_event_bytes.load(Relaxed);
+        self.traffic.unsent_bytes.load(Relaxed) < event_bytes + self.node_bytes_max / RESPONSE_SHARE
     }
 
     /// Ends because clients either read or are disconnected.
     pub(crate) async fn wait_for_room(&self) {
         while !self.has_room() {
+            sleep(ROOM_POLL).await;
+        }
+    }
+
+    pub(crate) async fn wait_for_room_for_events(&self) {
+        while !self.has_room_for_events() {
             sleep(ROOM_POLL).await;
         }
     }
@@ -126,7 +149,7 @@ impl Outbox {
     pub(crate) fn check_stalled(&self, is_memory_short: bool) -> bool {
         self.period.update(|period| 1 - period);
         self.unconfirmed_bytes.update(|bytes| bytes.saturating_sub(PROGRESS_BYTES_MIN));
-        let is_short = is_memory_short || !self.has_room() || self.backlog.check_room().is_err();
+        let is_short = is_memory_short || !self.has_room_for_events() || self.backlog.check_room().is_err();
         self.messages[self.period.get()].get() > 0 && (is_short || self.unconfirmed_bytes.get() == 0)
     }
 
@@ -144,6 +167,9 @@ impl Unsent {
     pub(crate) fn with_events(mut self, events: usize) -> Self {
         self.events = events;
         self.outbox.traffic.unsent_events.fetch_add(events, Relaxed);
+        if events > 0 && self.reservation.is_none() {
+            self.outbox.traffic.unsent_event_bytes.fetch_add(self.bytes.len(), Relaxed);
+        }
         self
     }
 
@@ -185,6 +211,9 @@ impl Drop for Unsent {
         if self.reservation.is_none() {
             self.outbox.bytes.update(|unsent| unsent - self.bytes.len());
             self.outbox.traffic.unsent_bytes.fetch_sub(self.bytes.len(), Relaxed);
+            if self.events > 0 {
+                self.outbox.traffic.unsent_event_bytes.fetch_sub(self.bytes.len(), Relaxed);
+            }
         }
     }
 }
@@ -228,5 +257,19 @@ mod tests {
         assert!(!other.has_room());
         drop((share, rest));
         assert!(one.has_room() && other.has_room());
+    }
+
+    #[test]
+    fn unread_events_leave_a_share_to_responses() {
+        let traffic = Arc::new(Traffic::default());
+        let [watcher, reader, other] =
+            [(); 3].map(|()| Rc::new(Outbox::new(Rc::default(), traffic.clone(), 800)));
+        let events = watcher.add(vec![0; 2000], None).with_events(1);
+        assert!(!watcher.has_room() && !other.has_room_for_events() && other.has_room());
+        let _responses = reader.add(vec![0; 100], None);
+        assert!(!other.has_room() && other.has_own_room());
+        drop(events);
+        assert!(other.has_room_for_events());
+        assert_eq!(traffic.unsent_event_bytes.load(Relaxed), 0);
     }
 }

@@ -135,10 +135,11 @@ fn keepalives_wait_neither_for_the_local_store_nor_for_other_clients() {
             let token = server.token("ada", Grants { admin: true, ..Grants::default() });
             let client = Client::connect(server).await.with("token", &token);
             client.gateway("lease/grant", &json!({ "ID": 1, "TTL": 60 })).await;
-            let mut unread = Client::connect(server).await.with("token", &token).watch().await.unwrap();
+            let stalled = Client::connect(server).await.with("token", &token);
+            let mut unread = stalled.watch().await.unwrap();
             unread.create(json!({ "key": A })).await;
             server.set(&["a"], 2 << 20);
-            let probe = client.with("grpc-timeout", "500m");
+            let probe = stalled.with("grpc-timeout", "500m");
             while probe.error("KV/Range", &json!({ "key": B })).await.is_empty() {}
             server.fake.set(|behavior| behavior.reads_hang = true);
             assert_eq!(client.gateway("lease/keepalive", &json!({ "ID": 1 })).await["result"]["TTL"], "60");

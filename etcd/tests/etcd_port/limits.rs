@@ -240,6 +240,22 @@ fn unread_events_hold_up_only_their_connection() {
     );
 }
 
+#[test]
+fn events_that_fill_the_node_hold_up_no_request_of_another_connection() {
+    run(
+        |plan| plan.options.port.unsent_bytes_max = 1 << 20,
+        async |server| {
+            let (stalled, key) = (Client::connect(server).await, json!({ "key": END }));
+            let mut unread = stalled.watch().await.unwrap();
+            unread.create(json!({ "key": A })).await;
+            server.set(&["a"], 2 << 20);
+            while stalled.with("grpc-timeout", "500m").error("KV/Range", &key).await.is_empty() {}
+            assert_eq!(Client::connect(server).await.error("KV/Range", &key).await, "");
+            assert!(!stalled.is_closed());
+        },
+    );
+}
+
 /// Many large ranges at once could make etcd run out of memory (etcd #12342).
 #[test]
 fn large_answers_count_until_they_are_sent() {

@@ -79,7 +79,7 @@ impl LargeRevision {
             Error::READ_TIMED_OUT
         })?;
         let outbox = &call.client.outbox;
-        if self.reservation.is_none() && !outbox.has_room() {
+        if self.reservation.is_none() && !outbox.has_room_for_events() {
             watch.put_back(events);
             return Ok(None);
         }

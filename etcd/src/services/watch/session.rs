@@ -55,7 +55,7 @@ impl Session {
             if self.requests.have_ended && self.watches.is_empty() && self.compacted.is_none() {
                 return Ok(None);
             }
-            self.call.client.outbox.wait_for_room().await;
+            self.call.client.outbox.wait_for_room_for_events().await;
             if let Some(unsent) = self.next_message().await? {
                 // Nothing that was written after a revocation reaches its token.
                 self.call.caller.recheck(&self.call.worker.node).await?;
@@ -82,7 +82,7 @@ impl Session {
         };
         let Some(last) = notice.events.last() else { return Ok(Some(encode())) };
         let (id, revision, is_part) = (notice.response.watch_id, last.revision, last.is_continued());
-        if !is_part && self.call.client.outbox.has_room() {
+        if !is_part && self.call.client.outbox.has_room_for_events() {
             return Ok(Some(encode()));
         }
         let watch = self.watches.get(id);
