@@ -16,6 +16,8 @@ use crate::escape::escape_text;
 use crate::stderr_queue::QueuedStderr;
 
 pub const EXIT_NOT_FOUND: i32 = 3;
+/// With `--exit-code`, this tells that there are differences.
+pub const EXIT_DIFFERENT: i32 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {

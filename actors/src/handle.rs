@@ -16,8 +16,8 @@ use vaultdb_consensus::Consensus;
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::{
     version, ActiveFault, AdminError, ApplyResult, Author, ClusterSecret, Command, ConditionalWrite,
-    Consistency, Freshness, Key, NodeMode, Page, PageRequest, Principal, ReadError, Refusal, Revision, Value,
-    Write, WriteError,
+    Consistency, Freshness, Key, NodeMode, Note, Page, PageRequest, Principal, ReadError, Refusal, Revision,
+    Value, Write, WriteError,
 };
 use vaultdb_storage::{CommitStatus, LogId, Lookup};
 
@@ -61,6 +61,7 @@ pub struct WorkerHandle {
     writes: Rc<WriteBatcher>,
     pub(crate) watchers: Arc<Watchers>,
     author: Option<Author>,
+    note: Option<Note>,
 }
 
 impl WorkerHandle {
@@ -68,12 +69,17 @@ impl WorkerHandle {
     pub(crate) fn new(registry: Arc<Registry>, store: Mailbox<StoreActor>, watchers: Arc<Watchers>) -> Self {
         let state = registry.state.clone();
         let writes = WriteBatcher::start(registry.dispatcher.clone(), state.clone());
-        Self { state, registry, store, writes, watchers, author: None }
+        Self { state, registry, store, writes, watchers, author: None, note: None }
     }
 
     /// Returns a handle whose writes take effect only if this client has the right to them when they are applied.
     pub fn acting_for(&self, principal: &Principal, certificate: impl FnOnce() -> Option<Arc<str>>) -> Self {
         Self { author: Some(Author::of(principal, certificate, self.mode())), ..self.clone() }
+    }
+
+    /// Attaches a note to the writes of keys. The cluster must have the version [`version::ATTRIBUTION`].
+    pub fn set_note(&mut self, note: Note) {
+        self.note = Some(note);
     }
 
     /// Returns a handle for cleaning up after a client. Its writes also succeed if the client has lost its rights.
@@ -158,7 +164,9 @@ impl WorkerHandle {
     async fn write(&self, command: Command, ack: Ack, deadline: Instant) -> Result<Committed, WriteError> {
         // Each key that the write touches adds to its cost in the dispatcher's fair queue.
         let keys = self.state.replica().map_or(1, |replica| cost::keys_of(&command, &**replica));
-        self.writes.write(PendingWrite::touching(keys, command, ack, deadline)).await
+        self.writes
+            .write(PendingWrite::touching(keys, command.with_note(self.note.as_ref()), ack, deadline))
+            .await
     }
 
     /// Returns whether a quota may cover one of these keys.

@@ -87,7 +87,7 @@ impl Passwords {
         let failures = self.failures.clone();
         let buckets = self.failures.buckets(client, name);
         let outcomes = self.outcomes.clone();
-        let attempt = format!("{:?}", (name, hash.as_ref().map(|hash| &hash.0), &password));
+        let attempt = format!("{:?}", (name, hash.as_ref().map(PasswordHash::bcrypt), &password));
         // With the address, so that nobody learns what others have tried.
         let mistake = token_hash(&format!("{client}{attempt}"));
         let attempt = token_hash(&attempt);
@@ -109,7 +109,7 @@ impl Passwords {
         }
         let verify = move || {
             let is_right = match hash {
-                Some(hash) => bcrypt::verify(&password, &hash.0).unwrap_or(false),
+                Some(hash) => bcrypt::verify(&password, hash.bcrypt()).unwrap_or(false),
                 None => {
                     std::hint::black_box(hash_with_salt(&password, [0; 16]));
                     false

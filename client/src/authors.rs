@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Moment, Revision};
+use vaultdb_kv::{Attribution, Moment, Revision};
 
 use crate::error::RequestError;
 use crate::failover::Failover;
@@ -30,9 +30,27 @@ pub struct LogEntry {
     /// A kind and a name, such as `user ada` or `token deploy`. It is `None` if the client did not sign in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
+    /// The text that the author has [attached](crate::Cluster::with_note) to the write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
     /// The first 16 of the `count` keys.
     pub keys: Vec<ChangedKey>,
     pub count: u64,
+}
+
+impl LogEntry {
+    /// Returns the entry of a revision, without keys. This is for nodes and for the command line, and may change in any release.
+    #[doc(hidden)]
+    pub fn empty(revision: Revision, Attribution { time_ms, author, note }: &Attribution) -> Self {
+        Self {
+            revision,
+            time_ms: (*time_ms > 0).then_some(*time_ms),
+            author: author.as_ref().map(|name| name.as_str().to_owned()),
+            note: note.as_ref().map(|note| note.as_str().to_owned()),
+            keys: Vec::new(),
+            count: 0,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

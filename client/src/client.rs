@@ -286,7 +286,8 @@ impl Client {
             head = head.header(CONTENT_LENGTH, body.len());
         }
         for (name, value) in headers {
-            head = head.header(name, value);
+            // As a string, a value could have only ASCII, and a note is UTF-8.
+            head = head.header(name, value.into_bytes());
         }
         let request = head.method(method).body(Full::new(body));
         let request = request.map_err(|e| ErrorKind::Unreachable(format!("invalid request: {e}")))?;

@@ -10,7 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::member::check_address;
-use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
+use vaultdb_kv::{BadInput, Consistency, LeaseId, Note, Revision};
 
 use crate::authors::ChangeLog;
 use crate::callers::{BusiestCallers, Reports, SlowRequests};
@@ -143,6 +143,14 @@ impl Cluster {
     /// Returns a client whose `get`, listings and searches read the state at a revision. `None` is the current state.
     pub fn at(&self, revision: impl Into<Option<Revision>>) -> Self {
         Self { revision: revision.into(), ..self.clone() }
+    }
+
+    /// Returns a client whose writes of keys carry a note, such as a commit. The history shows it beside their author.
+    ///
+    /// # Errors
+    /// Fails unless the note is one line of 1 to 200 bytes.
+    pub fn with_note(&self, note: &str) -> Result<Self, BadInput> {
+        Ok(Self { nodes: self.nodes.clone().with_note(Note::new(note)?), ..self.clone() })
     }
 
     /// Returns `None` if the key does not exist.
@@ -325,7 +333,8 @@ impl Cluster {
         read_first_key(&self.nodes, self.with_consistency(request).at(self.revision)).await
     }
 
-    /// Lists one level below `prefix`, without values. The keys with a further separator are replaced by their folders.
+    /// Lists one level below `prefix`, without values. The keys with a further separator are replaced by their folders. The
+    /// listing has only what the client may read.
     pub async fn list_folder(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -353,6 +362,22 @@ impl Cluster {
         options: WatchOptions,
     ) -> Result<Watch, RequestError> {
         Watch::begin(&self.nodes, Request::new(Method::GET, WATCH).query("prefix", prefix), options).await
+    }
+
+    /// Watches the keys that begin with any of 1 to 64 prefixes. The changes of all arrive in the order of their revisions.
+    ///
+    /// # Panics
+    /// Panics if there is no prefix.
+    pub async fn watch_prefixes(
+        &self,
+        prefixes: &[impl AsRef<[u8]>],
+        options: WatchOptions,
+    ) -> Result<Watch, RequestError> {
+        assert!(!prefixes.is_empty(), "a watch without a prefix would have all keys");
+        let request = prefixes
+            .iter()
+            .fold(Request::new(Method::GET, WATCH), |request, prefix| request.query("prefix", prefix));
+        Watch::begin(&self.nodes, request, options).await
     }
 
     /// Watches the changes of one key.

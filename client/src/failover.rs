@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout, Instant};
 use uuid::Uuid;
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
+use vaultdb_kv::{Note, NOTE_HEADER};
 
 use crate::client::{Client, Download, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
@@ -93,6 +94,7 @@ pub(crate) struct Failover {
     /// The cluster whose revisions the requests name.
     continued: Option<Named>,
     login: Option<Arc<Login>>,
+    note: Option<Note>,
 }
 
 #[derive(Debug)]
@@ -121,12 +123,32 @@ enum Remedy {
 
 impl Failover {
     pub(crate) fn new(client: Client, endpoints: Vec<String>, timeout: Duration) -> Self {
-        let (wait_end, current, cluster, continued, login) = Default::default();
-        Self { client, endpoints: endpoints.into(), timeout, wait_end, current, cluster, continued, login }
+        let (wait_end, current, cluster, continued, login, note) = Default::default();
+        Self {
+            client,
+            endpoints: endpoints.into(),
+            timeout,
+            wait_end,
+            current,
+            cluster,
+            continued,
+            login,
+            note,
+        }
     }
 
     pub(crate) fn with_login(self, source: TokenSource) -> Self {
         Self { client: self.client.with_token(None), login: Some(Login::new(source).into()), ..self }
+    }
+
+    pub(crate) fn with_note(self, note: Note) -> Self {
+        Self { note: Some(note), ..self }
+    }
+
+    /// Returns the password of this client, if it signs in as this user.
+    pub(crate) fn password_of(&self, user: &str) -> Option<&Password> {
+        let TokenSource::Session(password) = &self.login.as_ref()?.source else { return None };
+        (password.user == user).then_some(password)
     }
 
     /// Returns the endpoint that served the last request.
@@ -193,6 +215,10 @@ impl Failover {
         &self,
         request: Request,
     ) -> Result<T, WriteError> {
+        let request = match &self.note {
+            Some(note) => request.header(NOTE_HEADER, note.as_str()),
+            None => request,
+        };
         Ok(self.run(request, json, true).await?.answer)
     }
 

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 pub use vaultdb_kv::Moment;
-use vaultdb_kv::Revision;
+use vaultdb_kv::{Attribution, KeyEvent, Revision};
 
+use crate::authors::LogEntry;
 use crate::error::{RequestError, WriteError};
 use crate::failover::Failover;
 use crate::item::{key_field, Versioned};
@@ -61,6 +62,25 @@ pub struct KeyVersion {
     /// See [`LogEntry::author`](crate::LogEntry::author).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
+    /// See [`LogEntry::note`](crate::LogEntry::note).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+impl KeyVersion {
+    /// This is for nodes and for the command line, and may change in any release.
+    #[doc(hidden)]
+    pub fn new(revision: Revision, state: Option<vaultdb_kv::Versioned>, attribution: &Attribution) -> Self {
+        let LogEntry { time_ms, author, note, .. } = LogEntry::empty(revision, attribution);
+        Self { revision, time_ms, state: state.map(Into::into), author, note }
+    }
+}
+
+impl From<KeyEvent> for KeyVersion {
+    fn from(event: KeyEvent) -> Self {
+        let attribution = event.attribution();
+        Self::new(event.revision, event.after, &attribution)
+    }
 }
 
 /// The Unix times in milliseconds that `from` and `to` of a request meant. `None` for a revision.

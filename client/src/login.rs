@@ -36,7 +36,7 @@ pub(crate) enum TokenSource {
 }
 
 pub(crate) struct Password {
-    user: String,
+    pub(crate) user: String,
     /// The last one that worked, or else the first one that was given.
     known: Mutex<String>,
     file: Option<PathBuf>,

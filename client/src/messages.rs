@@ -87,6 +87,12 @@ pub struct NewToken {
     pub literal: bool,
     /// Such as `24h`. `None`: as long as the kind of token allows.
     pub ttl: Option<String>,
+    /// Whether the token takes the name of an existing one. Without grants, it gets those of that token.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub replace: bool,
+    /// For how long the replaced token stays valid, such as `10m`. The default is an hour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<String>,
 }
 
 /// Its answer.
@@ -123,6 +129,9 @@ pub struct TokenInfo {
     pub grants: Grants,
     /// Unix time; `None` if it never expires.
     pub expires_ms: Option<u64>,
+    /// The Unix time until which a token that this one has replaced stays valid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap_until_ms: Option<u64>,
 }
 
 /// Answer to `GET /v1/tokens`.

@@ -64,9 +64,15 @@ impl Users {
         self.change(Request::named(Method::DELETE, USERS, name.as_bytes())).await
     }
 
-    /// Ends the sessions of the user.
+    /// Ends the sessions of the user. A client that [signs in](crate::Cluster::with_password) as this user needs no admin's rights, and
+    /// goes on with the new password.
     pub async fn set_password(&self, name: &str, password: Option<&str>) -> Result<(), WriteError> {
-        self.act(USERS, name, "password", &json!({ "password": password })).await
+        let mut body = json!({ "password": password });
+        let Some((own, new)) = self.0.password_of(name).zip(password) else {
+            return self.act(USERS, name, "password", &body).await;
+        };
+        body["current_password"] = own.known().into();
+        self.act(USERS, name, "password", &body).await.map(|()| own.note_accepted(new.to_owned()))
     }
 
     pub async fn grant_role(&self, user: &str, role: &str) -> Result<(), WriteError> {

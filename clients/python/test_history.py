@@ -20,6 +20,23 @@ class History(unittest.TestCase):
         self.assertEqual(list(db.search("a +", "past/", revision=first.revision)), [first])
         self.assertEqual(list(db.children("past/", revision=first.revision)), [key])
 
+    def test_every_write_takes_a_note(self):
+        db = client(NODE)
+        first = db.put("noted/a", "1", note="café")
+        db.incr("noted/a", note="incr")
+        db.copy("noted/a", "noted/b", note="copy")
+        db.move("noted/b", "noted/c", note="move")
+        db.txn({"then": [{"set": {"key": "noted/d", "value": ""}}]}, note="txn")
+        db.delete("noted/d", note="delete")
+        db.undo("noted/", first, note="undo")
+        db.delete_prefix("noted/", note="prefix")
+        db.put("noted/a", "")
+        notes = [None, "prefix", "undo", "delete", "txn", "move", "copy", "incr", "café"]
+        self.assertEqual([change.note for change in db.log("noted/")], notes)
+        self.assertEqual([version.note for version in db.history("noted/b")], ["move", "copy"])
+        for note in ["", "a\r\nIf-Match: *", "x" * 201]:
+            self.assertRaises(vaultdb.NotApplied, db.put, "noted/a", "", note=note)
+
     def test_an_undo_brings_a_large_prefix_back_and_can_be_undone(self):
         db = client(NODE)
         db.put("team+a/kept", "")

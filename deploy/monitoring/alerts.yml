@@ -169,6 +169,24 @@ groups:
           summary: "The certificate of {{ $labels.instance }} must be renewed"
           description: "The certificate of {{ $labels.instance }}, or one of its issuers, is valid until {{ $value | humanizeTimestamp }}."
           runbook: docs/operate/troubleshooting.md#a-certificate-expires
+      - alert: VaultdbTokenExpires
+        expr: min by (job, token) (vaultdb_token_expiry_timestamp_seconds) < time() + 3 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The token {{ $labels.token }} must be replaced"
+          description: "The token {{ $labels.token }} is valid until {{ $value | humanizeTimestamp }}."
+          runbook: docs/operate/troubleshooting.md#a-token-expires
+      - alert: VaultdbQuotaAlmostFull
+        expr: max by (job) (vaultdb_quota_fullest_ratio) > 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A quota is almost full"
+          description: "{{ $value | humanizePercentage }} of a quota are used. Writes under its prefix will soon be refused."
+          runbook: docs/operate/troubleshooting.md#a-quota-is-almost-full
       # Also while no node knows the lag, unless a copy makes progress.
       - alert: VaultdbStandbyLags
         expr: >-

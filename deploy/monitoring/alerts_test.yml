@@ -26,6 +26,8 @@ tests:
       - {series: 'vaultdb_raft_proposals_failed{job="vaultdb",instance="node0:11000"}', values: '3x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="200"}', values: '0+100x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="503"}', values: '0+0x240'}
+      - {series: 'vaultdb_token_expiry_timestamp_seconds{job="vaultdb",instance="node0:11000",token="deploy"}', values: '400000x240'}
+      - {series: 'vaultdb_quota_fullest_ratio{job="vaultdb",instance="node0:11000"}', values: '0.85x240'}
       - {series: 'vaultdb_connections_open{job="vaultdb",instance="node0:11000",port="http"}', values: '300x240'}
       - {series: 'vaultdb_connections_max{job="vaultdb",instance="node0:11000",port="http"}', values: '341x240'}
       - {series: 'vaultdb_connections_over_limit_total{job="vaultdb",instance="node0:11000",port="http"}', values: '7x240'}
@@ -66,6 +68,8 @@ tests:
       - {series: 'vaultdb_server_is_second_cluster{job="vaultdb",instance="node0:11000"}', values: '1x240'}
       - {series: 'vaultdb_certificate_expiry_timestamp_seconds{job="vaultdb",instance="node0:11000"}', values: '1800000000x240'}
       - {series: 'vaultdb_certificate_expiring{job="vaultdb",instance="node0:11000"}', values: '1x240'}
+      - {series: 'vaultdb_token_expiry_timestamp_seconds{job="vaultdb",instance="node0:11000",token="deploy"}', values: '200000x240'}
+      - {series: 'vaultdb_quota_fullest_ratio{job="vaultdb",instance="node0:11000"}', values: '0.95x240'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 15m
@@ -82,11 +86,13 @@ tests:
           - {labels: '{alertname="VaultdbNodeWithoutLeader"}', value: 1}
           - {labels: '{alertname="VaultdbPeerUnreachable"}', value: 1}
           - {labels: '{alertname="VaultdbProposalsFail"}', value: 1}
+          - {labels: '{alertname="VaultdbQuotaAlmostFull"}', value: 1}
           - {labels: '{alertname="VaultdbRepaired"}', value: 1}
           - {labels: '{alertname="VaultdbReplicationLag"}', value: 1}
           - {labels: '{alertname="VaultdbRequestErrors"}', value: 1}
           - {labels: '{alertname="VaultdbSecondCluster"}', value: 1}
           - {labels: '{alertname="VaultdbSlowFsync"}', value: 1}
+          - {labels: '{alertname="VaultdbTokenExpires"}', value: 1}
           - {labels: '{alertname="VaultdbTooFewVoters"}', value: 1}
     alert_rule_test:
       # Words, not only names: what an operator reads.

@@ -14,7 +14,11 @@ use tokio::time::sleep;
 use vaultdb_actors::locks::Lock;
 use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::{fairness, WorkerHandle};
-use vaultdb_kv::{ClientCertGrants, KeyBounds, KeySet, LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
+use vaultdb_kv::users::Rights;
+use vaultdb_kv::{
+    version, ClientCertGrants, KeyBounds, KeySet, LeaseId, LeaseTerms, ListQuery, Need, Note, Principal,
+    Session, Ttl, WriteError,
+};
 
 use crate::browser_guard::is_own_request;
 use crate::denied::Denied;
@@ -42,6 +46,8 @@ pub struct Caller {
     certificate: Option<Rc<ShownCertificate>>,
     principal: Option<Principal>,
     dependence: OnceCell<Rc<Dependence>>,
+    /// The note that the caller has given to its writes.
+    note: Option<Note>,
 }
 
 /// The permissions that a long request of a user needs.
@@ -74,6 +80,7 @@ impl Caller {
             certificate: None,
             principal: None,
             dependence: OnceCell::new(),
+            note: None,
         }
     }
 
@@ -178,8 +185,34 @@ impl Caller {
 
     /// Returns the handle for the caller's writes. Its rights are checked again when they are applied.
     pub fn writer<'w>(&self, worker: &'w WorkerHandle) -> Cow<'w, WorkerHandle> {
-        let Some(principal) = &self.principal else { return Cow::Borrowed(worker) };
-        Cow::Owned(worker.acting_for(principal, || self.certificate.as_ref()?.name()))
+        let mut writer = match &self.principal {
+            Some(principal) => Cow::Owned(worker.acting_for(principal, || self.certificate.as_ref()?.name())),
+            None => Cow::Borrowed(worker),
+        };
+        if let Some(note) = &self.note {
+            writer.to_mut().set_note(note.clone());
+        }
+        writer
+    }
+
+    /// Gives a note to the caller's writes.
+    ///
+    /// # Errors
+    /// Fails if the cluster cannot store notes yet.
+    pub async fn attach_note(
+        &mut self,
+        worker: &WorkerHandle,
+        note: Note,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        tokens::require_feature(worker, ("notes", version::ATTRIBUTION), deadline).await?;
+        self.note = Some(note);
+        Ok(())
+    }
+
+    /// Returns the session, if the caller has signed in with a password.
+    pub fn session(&self) -> Option<Session> {
+        Session::unverified(self.token.as_deref().filter(|_| self.is_user())?)
     }
 
     /// Counts one request against the caller's share of the node, and its rate limit.
@@ -225,12 +258,23 @@ impl Caller {
     /// Returns the parts of a range that the caller may read, in ascending order. The caller is denied if there are none.
     pub fn readable_parts(&self, wanted: &KeyBounds) -> Result<Vec<KeyBounds>, Denied> {
         let Err(denied) = self.check(&Need::ReadRange(wanted)) else { return Ok(vec![wanted.clone()]) };
-        let granted = self.principal().map(Principal::granted_reads).unwrap_or_default();
+        let granted = self.granted(Rights::Read);
         let parts: Vec<_> = granted.iter().filter_map(|bounds| bounds.intersection(wanted)).collect();
-        if parts.is_empty() || self.is_outdated {
+        if parts.is_empty() {
             Err(denied)
         } else {
             Ok(parts)
+        }
+    }
+
+    /// Returns the ranges that the caller may read or write, in ascending order.
+    pub fn granted(&self, rights: Rights) -> Vec<KeyBounds> {
+        let all = KeyBounds::default();
+        let need = if rights == Rights::Read { Need::ReadRange(&all) } else { Need::WriteRange(&all) };
+        match self.principal() {
+            _ if self.may(&need) => vec![all],
+            Some(principal) if !self.is_outdated => principal.granted(rights),
+            _ => Vec::new(),
         }
     }
 

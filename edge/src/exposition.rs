@@ -3,13 +3,17 @@
 use std::fmt::{Display, Write};
 use std::time::{Duration, Instant};
 
-use vaultdb_actors::tokens::TokenCheck;
+use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::{quotas, BackupStatus, WorkerHandle};
+use vaultdb_kv::{unix_ms, HistogramSnapshot, KeyBounds, Need};
 
 use crate::caller::Caller;
-use vaultdb_kv::HistogramSnapshot;
 
 pub const MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// A scrape waits this long for the leader or for the store.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Each token is a series of its own, so their number is limited.
+const EXPIRING_TOKENS_MAX: usize = 100;
 
 #[derive(Default)]
 pub struct Page {
@@ -32,15 +36,14 @@ pub struct Family<'p> {
 }
 
 /// A store that is slow or damaged must not delay the other metrics, so these are left out then.
-pub async fn write_quotas(page: &mut Page, node: &WorkerHandle, mut caller: Caller) {
-    const TIMEOUT: Duration = Duration::from_secs(1);
+pub async fn write_quotas(page: &mut Page, node: &WorkerHandle, caller: &Caller) {
     let deadline = Instant::now() + TIMEOUT;
-    // Public metrics have not asked who calls. An unknown caller sees no quota.
-    if caller.is_anonymous() {
-        drop(caller.identify(node, TokenCheck::BestEffort, deadline).await);
+    let mut measured = quotas::measure(node, |_| true, deadline).await.unwrap_or_default();
+    // This metric names no prefix, so an alert also works with the grant `monitor`.
+    if let Some(fullest) = measured.iter().map(quotas::QuotaStatus::used_ratio).reduce(f64::max) {
+        page.gauge("vaultdb_quota_fullest_ratio", "Used share of the fullest quota.", fullest);
     }
-    let measured =
-        quotas::measure(node, |keys| caller.may_see_quota(keys), deadline).await.unwrap_or_default();
+    measured.retain(|status| caller.may_see_quota(&KeyBounds::prefix(status.prefix.as_bytes())));
     let mut write = |name, help, value: fn(&quotas::QuotaStatus) -> Option<u64>| {
         let mut values =
             measured.iter().filter_map(|status| Some((&status.prefix, value(status)?))).peekable();
@@ -55,6 +58,30 @@ pub async fn write_quotas(page: &mut Page, node: &WorkerHandle, mut caller: Call
     write("vaultdb_quota_limit_bytes", "Size that a quota allows.", |status| status.quota.bytes_max);
     write("vaultdb_quota_used_keys", "Keys under a quota.", |status| Some(status.keys));
     write("vaultdb_quota_limit_keys", "Keys that a quota allows.", |status| status.quota.keys_max);
+}
+
+/// Identifies the caller of public metrics, which have not asked who calls. An unknown caller sees no prefix and no name of a token.
+pub async fn identified(node: &WorkerHandle, mut caller: Caller) -> Caller {
+    if caller.is_anonymous() {
+        drop(caller.identify(node, TokenCheck::BestEffort, Instant::now() + TIMEOUT).await);
+    }
+    caller
+}
+
+/// Writes the expiry of the valid tokens that expire first. Join tokens are left out, because they are meant to expire.
+pub fn write_tokens(page: &mut Page, node: &WorkerHandle, caller: &Caller) {
+    let (tokens, now_ms) = (tokens::known(node).list(), unix_ms());
+    let valid = tokens.iter().filter(|token| token.is_valid(now_ms) && !token.grants.join);
+    let mut expiries = Vec::from_iter(valid.filter_map(|token| Some((token.expires_ms?, &token.name))));
+    if expiries.is_empty() || !caller.may(&Need::Monitor) {
+        return;
+    }
+    expiries.sort_unstable();
+    let mut family =
+        page.family("vaultdb_token_expiry_timestamp_seconds", "gauge", "Unix time at which a token expires.");
+    for (expires_ms, name) in expiries.into_iter().take(EXPIRING_TOKENS_MAX) {
+        family.value(&[("token", name)], expires_ms / 1_000);
+    }
 }
 
 impl Page {

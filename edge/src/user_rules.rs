@@ -1,4 +1,5 @@
-//! The rules for looking at users and roles, and for changing them. All changes need [`Need::Admin`].
+//! The rules for looking at users and roles, and for changing them. All changes need [`Need::Admin`], except that users may set their own
+//! password and sign out.
 
 use std::time::Instant;
 

@@ -42,6 +42,11 @@ impl Token {
         self.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms)
     }
 
+    /// Returns the Unix time from which it is not valid.
+    pub(crate) fn end_ms(&self) -> u64 {
+        self.expires_ms.unwrap_or(u64::MAX)
+    }
+
     /// Checks what a node requires of a token that it receives from another one.
     ///
     /// # Errors
@@ -303,6 +308,10 @@ impl Principal {
     pub fn continues(&self, before: &Principal) -> bool {
         match (self, before) {
             (Principal::User(now), Principal::User(before)) => now.continues(before),
+            // A token that is replaced only gets an earlier expiry.
+            (Principal::Token(now), Principal::Token(before)) => {
+                now.hash == before.hash && now.grants == before.grants
+            }
             // A node learns the members after it has started.
             (Principal::Node(_), Principal::NewNode) | (Principal::Anyone, _) => true,
             _ => self == before,
@@ -332,14 +341,15 @@ impl Principal {
         }
     }
 
-    /// Returns the ranges that its prefixes or permissions let it read, in ascending order. None is within another.
-    pub fn granted_reads(&self) -> Vec<KeyBounds> {
+    /// Returns the ranges that its prefixes or permissions let it read or write, in ascending order. None is within another.
+    pub fn granted(&self, rights: Rights) -> Vec<KeyBounds> {
         let mut ranges: Vec<_> = match self {
             Principal::Token(token) => {
-                let prefixes = token.grants.read.iter().chain(&token.grants.write);
+                let prefixes =
+                    token.grants.read.iter().filter(|_| rights == Rights::Read).chain(&token.grants.write);
                 prefixes.map(|prefix| KeyBounds::prefix(prefix.as_bytes())).collect()
             }
-            Principal::User(account) => return account.readable().into_ranges().collect(),
+            Principal::User(account) => return account.granted(rights).into_ranges().collect(),
             _ => Vec::new(),
         };
         // Neighbours are not merged, because a token needs one prefix that covers a whole range.

@@ -8,6 +8,7 @@ use serde::de::{Error, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::access::Token;
+use crate::attribution::Note;
 use crate::author::Author;
 use crate::bad_input::BadInput;
 use crate::conditional_write::{check_pairs, decode_pairs, pairs_bytes, ConditionalWrite, Write};
@@ -102,6 +103,14 @@ pub enum Command {
         #[serde(deserialize_with = "decode::nested")]
         command: Box<Command>,
     },
+    /// Adds a note to a write of keys, which may be `Authored`.
+    Noted {
+        note: Note,
+        #[serde(deserialize_with = "decode::nested")]
+        command: Box<Command>,
+    },
+    /// Creates a token under the name of an existing one: see [`Tokens::replace`](crate::Tokens::replace).
+    ReplaceToken { token: Box<Token>, now_ms: u64, overlap_ms: u64 },
 }
 
 impl Command {
@@ -117,11 +126,24 @@ impl Command {
         }
     }
 
-    /// Returns the command without its time and its author.
+    /// Attaches the note if the command can write keys.
+    #[must_use]
+    pub fn with_note(self, note: Option<&Note>) -> Self {
+        let Some(note) = note else { return self };
+        match self.bare() {
+            Command::Set { .. }
+            | Command::Delete { .. }
+            | Command::ConditionalWrite(_)
+            | Command::RevokeLease { .. } => Command::Noted { note: note.clone(), command: self.into() },
+            _ => self,
+        }
+    }
+
+    /// Returns the command without its time, its note and its author.
     pub fn bare(&self) -> &Self {
         match self {
             Command::Timed { command, .. } => command.bare(),
-            Command::Authored { command, .. } => command.bare(),
+            Command::Authored { command, .. } | Command::Noted { command, .. } => command.bare(),
             bare => bare,
         }
     }
@@ -129,7 +151,7 @@ impl Command {
     pub fn bare_mut(&mut self) -> &mut Self {
         match self {
             Command::Timed { command, .. } => Arc::make_mut(command).bare_mut(),
-            Command::Authored { command, .. } => command.bare_mut(),
+            Command::Authored { command, .. } | Command::Noted { command, .. } => command.bare_mut(),
             bare => bare,
         }
     }
@@ -144,11 +166,14 @@ impl Command {
             | Command::RevokeLease { .. }
             | Command::UpdateLeases { .. } => true,
             Command::Timed { command, .. } => command.is_refused_while_following(),
-            Command::Authored { command, .. } => command.is_refused_while_following(),
+            Command::Authored { command, .. } | Command::Noted { command, .. } => {
+                command.is_refused_while_following()
+            }
             Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
             | Command::CreateToken { .. }
+            | Command::ReplaceToken { .. }
             | Command::RevokeToken { .. }
             | Command::SetEtcdAddress { .. }
             | Command::NoteTime { .. }
@@ -174,13 +199,14 @@ impl Command {
                 }),
             },
             Command::Timed { command, .. } => command.grows(),
-            Command::Authored { command, .. } => command.grows(),
+            Command::Authored { command, .. } | Command::Noted { command, .. } => command.grows(),
             Command::Follow(command) => command.step.grows(),
             Command::Delete { .. }
             | Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
             | Command::CreateToken { .. }
+            | Command::ReplaceToken { .. }
             | Command::RevokeToken { .. }
             | Command::Compact { .. }
             | Command::SetEtcdAddress { .. }
@@ -220,7 +246,9 @@ impl Command {
                 | Write::SetLeased { lease: LeaseChoice::New(terms), .. } => !is_known(terms.id),
                 _ => false,
             },
-            Command::Authored { command, .. } => command.adds_lease(is_known),
+            Command::Authored { command, .. } | Command::Noted { command, .. } => {
+                command.adds_lease(is_known)
+            }
             _ => false,
         }
     }
@@ -232,6 +260,7 @@ impl Command {
             | Command::Delete { .. }
             | Command::ConditionalWrite(_)
             | Command::CreateToken { .. }
+            | Command::ReplaceToken { .. }
             | Command::RevokeToken { .. }
             | Command::Compact { .. }
             | Command::SetEtcdAddress { .. }
@@ -239,7 +268,7 @@ impl Command {
             | Command::ChangeSettings(_)
             | Command::Follow(_)
             | Command::RevokeLease { .. } => true,
-            Command::Authored { command, .. } => command.is_client_write(),
+            Command::Authored { command, .. } | Command::Noted { command, .. } => command.is_client_write(),
             Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
@@ -266,13 +295,16 @@ impl Command {
             | Command::NoteTime { .. } => size_of::<u64>(),
             Command::UpdateLeases { updates, .. } => size_of_val(&updates[..]),
             Command::RaiseVersion { .. } => size_of::<u32>(),
-            Command::CreateToken { token, .. } => token.payload_bytes(),
+            Command::CreateToken { token, .. } | Command::ReplaceToken { token, .. } => token.payload_bytes(),
             Command::RevokeToken { name } => name.len(),
             Command::ChangeUsers(change) => change.payload_bytes(),
             Command::ChangeSettings(change) => change.payload_bytes(),
             Command::Follow(command) => command.step.payload_bytes(),
             Command::Timed { command, .. } => command.payload_bytes(),
             Command::Authored { command, .. } => size_of::<Command>() + command.payload_bytes(),
+            Command::Noted { note, command } => {
+                size_of::<Command>() + note.as_str().len() + command.payload_bytes()
+            }
             Command::SetEtcdAddress { name, address } => name.len() + address.len(),
         }
     }

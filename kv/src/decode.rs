@@ -35,8 +35,8 @@ pub(crate) fn nested<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserialize
         static DEPTH: Cell<usize> = const { Cell::new(0) };
     }
     let depth = DEPTH.get();
-    // The outermost transaction does not count here, but the time and the author of its command do.
-    if depth > TXN_DEPTH_MAX {
+    // The outermost transaction does not count here, but the time, the note and the author of its command do.
+    if depth > TXN_DEPTH_MAX + 1 {
         return Err(D::Error::custom(format_args!("more than {TXN_DEPTH_MAX} levels")));
     }
     DEPTH.set(depth + 1);

@@ -1,5 +1,7 @@
 //! What the history of the keys tells: events, and differences between two revisions.
 
+use crate::attribution::{Attribution, Note};
+use crate::author::AuthorName;
 use crate::error::Refusal;
 use crate::key::{Key, Revision, Versioned};
 use crate::lease::LeaseTerms;
@@ -21,6 +23,9 @@ pub struct KeyEvent {
     /// The terms of the key's lease, if that is implicit and this is its first key. The next write of the key may end the lease, and
     /// a restore of this revision still needs them.
     pub new_lease: Option<Box<LeaseTerms>>,
+    /// A store gives the author and the note only to the first event of a revision.
+    pub author: Option<AuthorName>,
+    pub note: Option<Note>,
 }
 
 impl KeyEvent {
@@ -28,7 +33,12 @@ impl KeyEvent {
     pub fn bytes(&self) -> usize {
         let values = self.before.iter().chain(&self.after).map(|version| version.value.len());
         let lease = self.new_lease.as_deref().map_or(0, LeaseTerms::bytes);
-        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + values.sum::<usize>() + lease
+        let note = self.note.as_ref().map_or(0, |note| note.as_str().len());
+        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + values.sum::<usize>() + lease + note
+    }
+
+    pub fn attribution(&self) -> Attribution {
+        Attribution { time_ms: self.time_ms, author: self.author.clone(), note: self.note.clone() }
     }
 }
 

@@ -36,6 +36,14 @@ impl KeyBounds {
         Some(Self { lower, upper }).filter(|both| !both.is_empty())
     }
 
+    /// Returns the smallest range that has the keys of both.
+    pub fn hull(self, other: Self) -> Self {
+        Self {
+            lower: self.lower.min(other.lower),
+            upper: self.upper.zip(other.upper).map(|(own, other)| own.max(other)),
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         !self.contains(&self.lower)
     }

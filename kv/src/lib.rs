@@ -1,6 +1,7 @@
 //! The types that all crates share: keys, values, commands, revisions, consistency levels, errors and limits. This crate does no I/O.
 
 pub mod access;
+mod attribution;
 mod author;
 mod backoff;
 pub mod backup;
@@ -50,6 +51,7 @@ pub mod version;
 pub mod vital_thread;
 
 pub use access::{ClientCertGrants, Grants, Need, Principal, Token};
+pub use attribution::{Attribution, Note, NOTE_HEADER};
 pub use author::{Author, AuthorName};
 pub use backoff::{Backoff, DutyCycle};
 pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupFormat, BackupHeader, BackupSummary};

@@ -1,6 +1,6 @@
 //! Limits of requests.
 
-/// Earlier releases cannot decode a longer key, and a key must fit into a URL and into 14 bits of a backup (ADR 32).
+/// Earlier releases cannot decode a longer key, and a key must fit into a URL and into 13 bits of a backup (ADR 32).
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// The size of a whole request in etcd, so that every value of an etcd with its defaults fits.
 pub const VALUE_BYTES_MAX_DEFAULT: usize = 1536 * 1024;
@@ -45,6 +45,11 @@ pub const SOURCE_CREDENTIAL_BYTES_MAX: usize = 512 * 1024;
 /// Clusters that a source follows, directly or not.
 pub const UPSTREAM_CLUSTERS_MAX: usize = 16;
 pub const HALT_REASON_BYTES_MAX: usize = 2 * 1024;
+pub const NOTE_BYTES_MAX: usize = 200;
+/// The log of changes names this many keys of a revision, and only counts the others.
+pub const LOG_KEYS_MAX: usize = 16;
+/// A watch may have this many prefixes.
+pub const WATCH_PREFIXES_MAX: usize = 64;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// Revisions in one `If-Match` or `If-None-Match`.
 pub const CONDITION_TAGS_MAX: usize = 16;

@@ -31,6 +31,8 @@ pub struct ListQuery {
     pub within: Option<Arc<[KeyBounds]>>,
     /// Lists an empty value instead of each blob, and names the blobs in [`Page::blobs`].
     pub omits_blobs: bool,
+    /// Fills in [`ListItem::attribution`].
+    pub with_attribution: bool,
 }
 
 /// Names a blob, which is a large value that is stored outside its key's record. Blobs lie on the disk in the order of their ids.
@@ -104,11 +106,13 @@ pub struct ListItem<'a> {
     pub created: Revision,
     pub version: u64,
     pub lease: Option<LeaseId>,
+    /// An encoded [`Attribution`](crate::Attribution). It is empty unless the query asks for it.
+    pub attribution: &'a [u8],
 }
 
 impl<'a> ListItem<'a> {
     fn folder(key: &'a [u8]) -> Self {
-        Self { key, value: None, revision: 0, created: 0, version: 0, lease: None }
+        Self { key, value: None, revision: 0, created: 0, version: 0, lease: None, attribution: &[] }
     }
 
     /// Returns whether the item is a folder. Unlike a key that exists, a folder has no version.
@@ -253,7 +257,7 @@ impl<'r> PageFiller<'r> {
 }
 
 fn size_of_item(item: &ListItem<'_>) -> usize {
-    item.key.len() + item.value.map_or(0, <[u8]>::len)
+    item.key.len() + item.value.map_or(0, <[u8]>::len) + item.attribution.len()
 }
 
 #[cfg(test)]
@@ -314,6 +318,7 @@ mod tests {
             let mut filler = PageFiller::new(&request);
             for key in ["a", "b", "c", "d", "e"] {
                 if !filler.push(ListItem {
+                    attribution: &[],
                     key: key.as_bytes(),
                     value: Some(b"12345"),
                     revision: 1,

@@ -1,6 +1,6 @@
 //! The access tokens and the users of a cluster: a part of its replicated state.
 //!
-//! Invariant: a name belongs to at most one token or user.
+//! Invariant: a name belongs to at most one token or user. The tokens that it has replaced keep the name, too, and end before it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::access::{Token, TokenHash};
 use crate::decode;
 use crate::limits::TOKENS_MAX;
-use crate::users::{UserChange, UserOutcome, Users};
+use crate::users::{PasswordHash, UserChange, UserOutcome, Users};
 use crate::version;
 
 /// The answer to a command that creates or revokes a token.
@@ -30,6 +30,7 @@ pub enum TokenOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tokens {
     by_hash: BTreeMap<TokenHash, Arc<Token>>,
+    /// The current token of each name.
     by_name: BTreeMap<String, Arc<Token>>,
     users: Arc<Users>,
 }
@@ -87,11 +88,18 @@ impl Tokens {
     pub fn version_needed(&self) -> u32 {
         let has_monitor = self.by_hash.values().any(|token| token.grants.monitor)
             || !self.users.monitoring_roles().is_empty();
-        if has_monitor {
-            version::MONITORS
-        } else {
-            version::USERS
-        }
+        let mut passwords = self.users.users().values().filter_map(|user| user.password.as_ref());
+        let features = [
+            (has_monitor, version::MONITORS),
+            (self.replaced().next().is_some(), version::REPLACED_TOKENS),
+            (passwords.any(PasswordHash::has_ended_sessions), version::SESSION_IDS),
+        ];
+        features
+            .into_iter()
+            .filter(|(is_used, _)| *is_used)
+            .map(|(_, version)| version)
+            .max()
+            .unwrap_or(version::USERS)
     }
 
     /// Whether the owner of a lease stands for a user.
@@ -108,7 +116,14 @@ impl Tokens {
         self.by_name.get(name)
     }
 
-    /// In the order of their names.
+    /// Returns the tokens whose names now belong to newer ones. They may have expired.
+    pub fn replaced(&self) -> impl Iterator<Item = &Arc<Token>> {
+        self.by_hash
+            .values()
+            .filter(|token| self.named(&token.name).is_some_and(|current| current.hash != token.hash))
+    }
+
+    /// Returns the current tokens, in the order of their names.
     pub fn list(&self) -> Vec<Arc<Token>> {
         self.by_name.values().cloned().collect()
     }
@@ -143,9 +158,54 @@ impl Tokens {
         TokenOutcome::Created
     }
 
+    /// Gives the name of an existing token to a new one. The earlier tokens of that name stay valid for at most `overlap_ms`.
+    ///
+    /// A retry after a lost response therefore does not end the token that is still in use.
+    pub fn replace(&mut self, token: &Token, now_ms: u64, overlap_ms: u64) -> TokenOutcome {
+        if self.named(&token.name).is_none() {
+            return TokenOutcome::NotFound;
+        }
+        if self.find(&token.hash).is_some() {
+            return TokenOutcome::NameTaken;
+        }
+        let end_ms = now_ms.saturating_add(overlap_ms).min(token.end_ms().saturating_sub(1));
+        let (earlier, mut all): (Vec<_>, Vec<_>) =
+            self.by_hash.values().cloned().partition(|known| known.name == token.name);
+        let shortened = earlier
+            .iter()
+            .map(|old| Token { expires_ms: Some(old.end_ms().min(end_ms)), ..Token::clone(old) });
+        // A token without any overlap is removed, because a node whose clock is behind would still accept it.
+        all.extend(shortened.filter(|old| old.is_valid(now_ms)).map(Arc::new));
+        if all.len() >= TOKENS_MAX {
+            return TokenOutcome::TooMany;
+        }
+        self.by_hash = all.into_iter().map(|known| (known.hash, known)).collect();
+        self.by_name.remove(&token.name);
+        self.insert(token.clone());
+        TokenOutcome::Created
+    }
+
+    /// Adds one of [`Tokens::replaced`] of another cluster, after the token that has replaced it.
+    pub(crate) fn add_replaced(&mut self, token: &Token) -> TokenOutcome {
+        match self.named(&token.name) {
+            None => TokenOutcome::NotFound,
+            Some(current) if current.end_ms() <= token.end_ms() || self.find(&token.hash).is_some() => {
+                TokenOutcome::NameTaken
+            }
+            Some(_) if self.by_hash.len() >= TOKENS_MAX => TokenOutcome::TooMany,
+            Some(_) => {
+                self.insert(token.clone());
+                TokenOutcome::Created
+            }
+        }
+    }
+
+    /// Also revokes the tokens that this one has replaced.
     pub fn revoke(&mut self, name: &str) -> TokenOutcome {
-        let Some(token) = self.by_name.remove(name) else { return TokenOutcome::NotFound };
-        self.by_hash.remove(&token.hash);
+        if self.by_name.remove(name).is_none() {
+            return TokenOutcome::NotFound;
+        }
+        self.by_hash.retain(|_, known| known.name != name);
         TokenOutcome::Revoked
     }
 
@@ -158,7 +218,9 @@ impl Tokens {
 
     fn insert(&mut self, token: Token) {
         let token = Arc::new(token);
-        self.by_name.insert(token.name.clone(), token.clone());
+        if self.named(&token.name).is_none_or(|other| other.end_ms() < token.end_ms()) {
+            self.by_name.insert(token.name.clone(), token.clone());
+        }
         self.by_hash.insert(token.hash, token);
     }
 }
@@ -206,5 +268,33 @@ mod tests {
         let names = |found: Vec<&Token>| found.into_iter().cloned().collect::<Tokens>().list();
         assert_eq!(names(before.missing_in(&after).collect()), [Arc::new(b)]);
         assert_eq!(names(after.missing_in(&before).collect()), [Arc::new(changed), Arc::new(c)]);
+    }
+
+    #[test]
+    fn a_replaced_token_stays_valid_for_its_overlap_and_ends_with_its_name() {
+        let with_secret =
+            |secret: &str, expires_ms| Token { hash: token_hash(secret), ..token("app", expires_ms) };
+        let ends = |tokens: &Tokens| {
+            ["1", "2", "3"].map(|secret| tokens.find(&token_hash(secret)).map(|found| found.end_ms()))
+        };
+        let mut tokens = Tokens::default();
+        assert_eq!(tokens.replace(&with_secret("1", None), 0, 0), TokenOutcome::NotFound);
+        tokens.create(&with_secret("1", None), 0);
+        assert_eq!(tokens.replace(&with_secret("2", None), 100, 50), TokenOutcome::Created);
+        assert_eq!(tokens.replace(&with_secret("3", Some(160)), 120, 50), TokenOutcome::Created);
+        assert_eq!(ends(&tokens), [Some(150), Some(159), Some(160)]);
+        assert_eq!(tokens.list(), [with_secret("3", Some(160)).into()]);
+        assert_eq!(tokens.version_needed(), version::REPLACED_TOKENS);
+
+        let stored: Tokens =
+            postcard::from_bytes(&postcard::to_vec(&tokens).expect("encode")).expect("decode");
+        let mut saved = Tokens::default();
+        crate::credentials::Credential::all(&tokens)
+            .for_each(|record| record.add_to(&mut saved).expect("valid"));
+        assert_eq!([&stored, &saved], [&tokens; 2]);
+
+        saved.replace(&with_secret("4", None), 130, 0);
+        tokens.revoke("app");
+        assert_eq!([ends(&saved), ends(&tokens)], [[None; 3]; 2]);
     }
 }

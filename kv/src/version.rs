@@ -60,6 +60,12 @@ pub const SOURCE_LEASES: u32 = 8;
 pub const SNAPSHOT_QUESTIONS: u32 = 8;
 /// The first version in which tokens and roles can have the grant `monitor`.
 pub const MONITORS: u32 = 8;
+/// The first version in which writes can have a note, and in which keys, backups and segments keep their attribution.
+pub const ATTRIBUTION: u32 = 8;
+/// The first version in which a token can be replaced.
+pub const REPLACED_TOKENS: u32 = 8;
+/// The first version in which each session has an ID, and can be ended.
+pub const SESSION_IDS: u32 = 8;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

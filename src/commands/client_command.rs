@@ -61,7 +61,7 @@ pub enum ClientCommand {
     /// Renames a key, or all keys with a prefix.
     Mv(CopyArgs),
     Du(DuArgs),
-    /// Writes keys from a file (NDJSON, CSV, JSON, YAML, TOML, .env, an export of Consul or etcd) or from a running etcd.
+    /// Writes keys from a file (NDJSON, CSV, JSON, YAML, TOML, .env, an export of Consul or etcd), a directory or a running etcd.
     Import(ImportArgs),
     /// Prints keys and values of one revision, as NDJSON, CSV, .env or JSON.
     Export(ExportArgs),
@@ -79,7 +79,7 @@ pub enum ClientCommand {
     History(HistoryArgs),
     /// Lists recent changes, and who made them.
     Log(LogArgs),
-    /// Shows which keys have changed since a time or a revision.
+    /// Shows which keys have changed since a time or a revision, or differ between two folders.
     Diff(DiffArgs),
     /// Reverts keys to their state at a time or a revision, or in a backup.
     Undo(UndoArgs),
@@ -107,6 +107,21 @@ pub enum ClientCommand {
 
 impl ClientCommand {
     pub fn cluster(&self, env: &[(OsString, OsString)]) -> Result<Cluster, Failure> {
+        let cluster = self.connect(env)?;
+        Ok(match self {
+            Self::Put(PutArgs { note, .. })
+            | Self::Incr(IncrArgs { note, .. })
+            | Self::Del(DelArgs { note, .. })
+            | Self::Cp(CopyArgs { note, .. })
+            | Self::Mv(CopyArgs { note, .. })
+            | Self::Txn(TxnArgs { note, .. })
+            | Self::Undo(UndoArgs { note, .. })
+            | Self::Import(ImportArgs { note, .. }) => note.attach(cluster),
+            _ => cluster,
+        })
+    }
+
+    fn connect(&self, env: &[(OsString, OsString)]) -> Result<Cluster, Failure> {
         let defaults = Options::default();
         match self {
             Self::Get(GetArgs { cluster, from: FromArgs { consistency, .. }, .. })

@@ -17,6 +17,7 @@ mod help;
 mod import;
 mod moment;
 mod node_args;
+mod note;
 mod output;
 mod pages;
 mod password;

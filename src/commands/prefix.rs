@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use vaultdb_client::{Cluster, Item, RequestError};
+use vaultdb_kv::limits::WATCH_PREFIXES_MAX;
 
 use crate::commands::output::{can_ask, confirm_unless, remark, shell_word, show_key};
 use crate::commands::programs::outage::is_outage;
@@ -77,6 +78,28 @@ impl PrefixOrAll {
             None => Err(Failure::usage("give a prefix, as in --prefix app/, or --all for all keys")),
             Some([]) => Err(empty_prefix()),
             Some(prefix) => Ok(prefix),
+        }
+    }
+}
+
+// The prefixes after the first one, for a command that takes several.
+#[derive(Debug, Args)]
+pub struct FurtherPrefixes {
+    /// Further prefixes
+    #[arg(id = "further", value_name = "PREFIX")]
+    words: Vec<OsString>,
+}
+
+impl FurtherPrefixes {
+    /// Returns all prefixes. Among several, an empty one is refused, because it may come from an unset variable.
+    pub fn after<'a>(&'a self, first: &'a [u8]) -> Result<Vec<&'a [u8]>, Failure> {
+        let all = Vec::from_iter([first].into_iter().chain(self.words.iter().map(|word| word.as_bytes())));
+        match all.len() {
+            2.. if all.iter().any(|prefix| prefix.is_empty()) => {
+                Err(Failure::usage("one of the prefixes is empty"))
+            }
+            ..=WATCH_PREFIXES_MAX => Ok(all),
+            _ => Err(Failure::usage(format!("give at most {WATCH_PREFIXES_MAX} prefixes"))),
         }
     }
 }

@@ -37,7 +37,7 @@ routes! {
     Txn "/v1/txn" [Data Traffic AuditWrites] Post: KeysOfRequest (ack redirect);
     Incr "/v1/incr/{key}" [Data Traffic AuditWrites] Post: WriteKey (by ttl redirect);
     List "/v1/kv" [Data Traffic ReadsState AuditWrites Resumable]
-        Get: KeysOfRequest (prefix start end limit reverse keys_only cursor revision changed_since separator),
+        Get: KeysOfRequest (prefix start end limit reverse keys_only cursor revision changed_since separator authors),
         Delete: KeysOfRequest (prefix all ack redirect);
 
     // The handlers check the owner of a lease.
@@ -70,7 +70,7 @@ routes! {
     OpenApi "/openapi.json" [] Get: Public ();
     Home "/" [AnyParameters] Get: Public ();
 
-    Snapshot "/v1/snapshot" [ReadsState AuditDownloads] Get: Operator ();
+    Snapshot "/v1/snapshot" [ReadsState AuditDownloads] Get: Operator (authors);
     Compact "/v1/compact" [AuditChanges] Post: Compact ();
     Config "/v1/config" [ReadsState AuditChanges] Get: Operator (), Post: Admin ();
     Quotas "/v1/quotas" [ReadsState AuditChanges] Get: Identity (), Put: Admin (prefix all), Delete: Admin (prefix all);
@@ -89,8 +89,9 @@ routes! {
     ClusterSecret "/v1/cluster-secret" [AuditDownloads] Get: Join ();
     Token "/v1/tokens/{name}" [AuditChanges] Delete: Admin ();
     Tokens "/v1/tokens" [ReadsState AuditChanges] Get: Admin (), Post: Admin ();
-    Sessions "/v1/sessions" [] Post: Public ();
-    UserPassword "/v1/users/{name}/password" [Users] Post: Admin ();
+    Sessions "/v1/sessions" [] Post: Public (), Delete: Identity ();
+    Caller "/v1/caller" [Diagnostic] Get: Identity ();
+    UserPassword "/v1/users/{name}/password" [Users] Post: AdminOrOwn ();
     UserGrant "/v1/users/{name}/grant" [Users] Post: Admin ();
     UserRevoke "/v1/users/{name}/revoke" [Users] Post: Admin ();
     User "/v1/users/{name}" [Users] Get: AdminOrOwn (), Delete: Admin ();

@@ -30,12 +30,13 @@ use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    backup, change_log, copy, early_ack, events, faults, follow, health, history, key_history, leases, list,
-    locks, members, metrics, openapi, quotas, settings, tokens, undo, usage, users, watch,
+    backup, caller, change_log, copy, early_ack, events, faults, follow, health, history, key_history,
+    leases, list, locks, members, metrics, openapi, quotas, settings, tokens, undo, usage, users, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
 use crate::request::known_parameters::refuse_unknown;
+use crate::request::note::{parse_note, NOTE};
 use crate::request::query::find_changed_since;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Media, Reply};
@@ -100,6 +101,12 @@ impl Router {
                 refuse_unknown(route, verb, http.uri().query())
             };
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
+            if !verb.is_read() && http.headers().contains_key(NOTE) {
+                let note = parse_note(http.headers()).map_err(Problem::of_write)?;
+                let deadline = started + self.worker.shared.options.request_timeout;
+                // The box keeps the future of all other requests small.
+                Box::pin(caller.attach_note(&self.worker.node, note, deadline)).await?;
+            }
             let call = Call { http: &http, route, verb, raw_key, started, caller: &caller };
             if !verb.is_read() {
                 return self.change(call, payload).await;
@@ -200,6 +207,7 @@ impl Router {
             Route::MemberFaults => faults::forward(worker, call, Payload::None).boxed_local(),
             Route::Config => settings::list(worker, call).boxed_local(),
             Route::Quotas => quotas::list(worker, call).boxed_local(),
+            Route::Caller => ready(Ok(caller::describe(call.caller))).boxed_local(),
             Route::Tokens => tokens::list(worker, call).boxed_local(),
             Route::Users | Route::Roles => users::list(worker, call).boxed_local(),
             Route::User => users::user(worker, call).boxed_local(),
@@ -252,6 +260,7 @@ impl Router {
             (Route::Quotas, Verb::Put | Verb::Delete) => quotas::change(worker, call, payload).boxed_local(),
             (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).boxed_local(),
             (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).boxed_local(),
+            (Route::Sessions, Verb::Delete) => users::sign_out(worker, call, payload).boxed_local(),
             _ if call.route.has(Flag::Users) => users::change(worker, call, payload).boxed_local(),
             // Signing in and faults are not writes: their errors have no `applied`.
             (Route::Sessions, Verb::Post) => {

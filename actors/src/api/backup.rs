@@ -16,8 +16,8 @@ use vaultdb_kv::backup::{
     credential_frames, encode_record, BackupEncoder, BackupFormat, BackupHeader, CredentialFrame, Protection,
 };
 use vaultdb_kv::{
-    unix_ms, BlobId, ClusterSecret, Consistency, Freshness, Lease, LeaseId, ListQuery, Overload, Page,
-    ReadError, Tokens, Value,
+    unix_ms, version, BlobId, ClusterSecret, Consistency, Freshness, Lease, LeaseId, ListQuery, Overload,
+    Page, ReadError, Tokens, Value,
 };
 use vaultdb_storage::LogId;
 
@@ -70,11 +70,22 @@ impl Backup {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<Self, ReadError> {
-        let streams_max = worker.streamed_listings_max() + BACKUP_STREAMS_RESERVED;
-        let keys =
-            PageStream { query: ListQuery::default(), items_max: None, streams_max, encode: encode_record };
+        Self::begin_in(BackupFormat::NEWEST, worker, freshness, deadline).await
+    }
+
+    /// Like [`Backup::begin`], for a reader that knows no later format than this one.
+    pub async fn begin_in(
+        format: BackupFormat,
+        worker: &WorkerHandle,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Self, ReadError> {
         // A standby can be backed up without its source.
         worker.local_read_barrier(freshness, deadline).await?;
+        let with_attribution = format >= BackupFormat::V4 && worker.cluster_version() >= version::ATTRIBUTION;
+        let query = ListQuery { with_attribution, ..ListQuery::default() };
+        let streams_max = worker.streamed_listings_max() + BACKUP_STREAMS_RESERVED;
+        let keys = PageStream { query, items_max: None, streams_max, encode: encode_record };
         // The first page is the node's own work. Otherwise it would wait for a scan of every other connection of the same caller.
         let first_page = Flow::default().run(keys.begin(worker, Consistency::Stale.into(), deadline));
         let (listing, first) = first_page.await?;
@@ -129,7 +140,11 @@ impl Backup {
         if credentials.is_none() && worker.state().options.cluster_secrets.is_some() {
             self.header.omitted = Some(BackupHeader::NO_CREDENTIALS.into());
         }
-        let format = if credentials.is_some() { BackupFormat::V3 } else { BackupFormat::V2 };
+        let format = match credentials {
+            _ if self.keys.query.with_attribution => BackupFormat::V4,
+            Some(_) => BackupFormat::V3,
+            None => BackupFormat::V2,
+        };
         let (encoder, beginning) = BackupEncoder::begin(&self.header, format);
         let credentials =
             credentials.map(|(tokens, secret)| credential_frames(&tokens, secret.as_ref(), self.protection));

@@ -17,6 +17,15 @@ pub struct QuotaStatus {
     pub keys: u64,
 }
 
+impl QuotaStatus {
+    /// Returns the used share of the limit that is closer. A limit of 0 counts as reached.
+    pub fn used_ratio(&self) -> f64 {
+        let ratio = |used: u64, limit: u64| if limit == 0 { 1.0 } else { used as f64 / limit as f64 };
+        let limits = [(self.bytes, self.quota.bytes_max), (self.keys, self.quota.keys_max)];
+        limits.into_iter().filter_map(|(used, limit)| Some(ratio(used, limit?))).fold(0.0, f64::max)
+    }
+}
+
 /// As far as this node has applied the log.
 pub fn known(worker: &WorkerHandle) -> Quotas {
     worker.state().store().map(|store| store.settings().quotas.clone()).unwrap_or_default()

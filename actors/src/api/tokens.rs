@@ -187,9 +187,9 @@ fn find_token(state: &NodeState, hash: &TokenHash) -> Option<Principal> {
     state.replica()?.tokens().find(hash).cloned().map(Principal::Token)
 }
 
-/// The tokens that this node knows, in the order of their names.
-pub fn list(worker: &WorkerHandle) -> Vec<Arc<Token>> {
-    worker.state().replica().map(|replica| replica.tokens().list()).unwrap_or_default()
+/// Returns the tokens as far as this node has applied the log.
+pub fn known(worker: &WorkerHandle) -> Arc<Tokens> {
+    worker.state().replica().map(|replica| replica.tokens()).unwrap_or_default()
 }
 
 /// A linearizable read of all tokens, users and roles.
@@ -224,17 +224,36 @@ pub async fn create(
     change(worker, checked, command, deadline).await
 }
 
+/// Like [`create`], under the name of an existing token, which stays valid for `overlap`. Returns once all nodes obey that.
+pub async fn replace(
+    worker: &WorkerHandle,
+    token: Token,
+    overlap: Duration,
+    deadline: Instant,
+) -> Result<(TokenOutcome, Revision), WriteError> {
+    require_version(worker.state(), ("replaced tokens", version::REPLACED_TOKENS), deadline).await?;
+    check_own_token(worker, &token.name)?;
+    let checked = token.check();
+    let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
+    let command = Command::ReplaceToken { token: Box::new(token), now_ms: unix_ms(), overlap_ms };
+    let done = change(worker, checked, command, deadline).await?;
+    outlast_trust(deadline).await.map(|()| done)
+}
+
 /// Like [`create`]. Returns once no node trusts the tokens that it had before.
 pub async fn revoke(
     worker: &WorkerHandle,
     name: String,
     deadline: Instant,
 ) -> Result<(TokenOutcome, Revision), WriteError> {
-    let hash =
-        worker.state().replica().and_then(|replica| replica.tokens().named(&name).map(|token| token.hash));
-    check_own(worker.state(), |taken| hash.is_some_and(|hash| taken.tokens.contains(&hash)))?;
+    check_own_token(worker, &name)?;
     let done = change(worker, check_node_name(&name), Command::RevokeToken { name }, deadline).await?;
     outlast_trust(deadline).await.map(|()| done)
+}
+
+fn check_own_token(worker: &WorkerHandle, name: &str) -> Result<(), WriteError> {
+    let hash = known(worker).named(name).map(|token| token.hash);
+    check_own(worker.state(), |taken| hash.is_some_and(|hash| taken.tokens.contains(&hash)))
 }
 
 /// Refuses a change that following would undo within seconds.
@@ -284,6 +303,21 @@ pub(super) fn require_security(state: &NodeState, feature: &str) -> Result<(), W
         });
     }
     Ok(())
+}
+
+/// Checks that the cluster has the version that a feature needs. The feature is named in the plural.
+///
+/// # Errors
+/// Fails if the cluster has an earlier version, or has none by the deadline.
+pub async fn require_feature(
+    worker: &WorkerHandle,
+    feature: (&str, u32),
+    deadline: Instant,
+) -> Result<(), WriteError> {
+    match worker.cluster_version() >= feature.1 {
+        true => Ok(()),
+        false => require_version(worker.state(), feature, deadline).await,
+    }
 }
 
 /// Checks the cluster version for a feature above [`version::PEER_MIN`]. It waits until a leader has set at least that one.

@@ -46,8 +46,12 @@ pub async fn change(
     if matches!(change, UserChange::SetMonitor { .. }) {
         tokens::require_version(state, ("roles with the grant monitor", version::MONITORS), deadline).await?;
     }
+    if matches!(change, UserChange::EndSession { .. }) {
+        tokens::require_version(state, ("sign-outs", version::SESSION_IDS), deadline).await?;
+    }
     tokens::check_own(state, |taken| {
-        taken.has_passwords || !matches!(change, UserChange::SetPassword { .. })
+        taken.has_passwords
+            || !matches!(change, UserChange::SetPassword { .. } | UserChange::EndSession { .. })
     })?;
     // A node asks the leader about a user that it does not know, and nobody has a new role.
     let is_new = matches!(change, UserChange::AddUser { .. } | UserChange::AddRole { .. });
@@ -100,6 +104,9 @@ pub async fn sign_in(
     let is_right = state.passwords.verify((client, name), password, hash, deadline).await?;
     let Some(user) = user.filter(|_| is_right) else { return Ok(None) };
     let Some(mut session) = Session::of(&user) else { return Ok(None) };
+    if worker.cluster_version() >= version::SESSION_IDS {
+        session.assign_id(&user, unix_ms());
+    }
     if mode.is_etcd() {
         create_session_key(worker, deadline).await?;
         session.issued_ms = Some(unix_ms());

@@ -134,6 +134,8 @@ mod tests {
         assert_eq!(catch_up.pause(millisecond), millisecond * DUTY_CYCLE.pause_factor);
 
         let event = |revision| KeyEvent {
+            author: None,
+            note: None,
             key: key.clone(),
             revision,
             time_ms: 0,

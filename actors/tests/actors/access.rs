@@ -72,7 +72,7 @@ async fn revoked_token_is_refused() {
     assert_eq!(create(&node.worker, token("app", None)).await, Ok(TokenOutcome::Created));
     assert_eq!(create(&node.worker, token("app", None)).await, Ok(TokenOutcome::NameTaken));
     assert_eq!(name_of(&node.worker, "app").await.as_deref(), Some("app"));
-    let names: Vec<_> = tokens::list(&node.worker).iter().map(|token| token.name.clone()).collect();
+    let names: Vec<_> = tokens::known(&node.worker).list().iter().map(|token| token.name.clone()).collect();
     assert_eq!(names, ["app"]);
     for expected in [TokenOutcome::Revoked, TokenOutcome::NotFound] {
         let revoked = tokens::revoke(&node.worker, "app".into(), within(10_000)).await;

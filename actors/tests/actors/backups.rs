@@ -72,6 +72,6 @@ async fn backups_that_wait_for_their_clients_do_not_hold_up_another_one() {
         assert!(matches!(pieces.last(), Some(Piece::End(_))));
         let records =
             pieces.into_iter().flat_map(|piece| if let Piece::Block(all) = piece { all } else { Vec::new() });
-        assert!(records.map(|(key, stored)| (key, stored.value)).eq(expected.clone()));
+        assert!(records.map(|(key, stored, _)| (key, stored.value)).eq(expected.clone()));
     }
 }

@@ -9,6 +9,7 @@ mod joints;
 mod objects;
 mod save;
 mod source;
+mod trail;
 mod verify;
 mod words;
 
@@ -16,6 +17,7 @@ pub use choice::{list_clusters, ArchivedCluster};
 pub use error::{RestoreError, Target};
 pub use save::{Saved, Saving};
 pub use source::Source;
+pub use trail::{Trail, TrailReader};
 pub use verify::{verify, Verified};
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ impl FullReader<'_> {
         match &piece {
             Piece::Leases(leases) => self.leases.extend(leases.iter().map(|lease| lease.terms.id)),
             Piece::Block(records) => {
-                let ids = records.iter().filter_map(|(_, record)| record.lease);
+                let ids = records.iter().filter_map(|(_, record, _)| record.lease);
                 let missing =
                     Vec::from_iter(ids.filter(|id| self.leases.insert(*id)).map(Lease::of_unknown_terms));
                 if !missing.is_empty() {

@@ -14,6 +14,7 @@ use super::credentials;
 use super::error::{RestoreError, Target};
 use super::joints::Joints;
 use super::objects::{Objects, Prefetch};
+use super::trail::Trail;
 use crate::catalog::{Located, Plan, Point, Unrestorable};
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
@@ -213,6 +214,11 @@ impl Source {
         Ok(steps.send(RestoreStep::Complete).await.ok().map(|()| moment))
     }
 
+    /// Prepares to read the recorded changes of the chosen line, newest first.
+    pub fn into_trail(self) -> Trail {
+        Trail { objects: self.objects, catalog: self.cluster.catalog }
+    }
+
     /// Returns the time of the last change, or else that of the full backup.
     async fn send_changes(
         &self,
@@ -237,7 +243,11 @@ impl Source {
                 time_ms = changes.events.last().map_or(time_ms, |last| last.time_ms);
                 changes.leases.retain(|lease| !is_stand_in(lease));
                 send(RestoreStep::Leases(changes.leases)).await;
-                send(RestoreStep::Changes(changes.events.into_iter().map(Into::into).collect())).await;
+                let attributed = changes.events.into_iter().map(|event| {
+                    let attribution = event.attribution();
+                    (event.into(), attribution)
+                });
+                send(RestoreStep::Changes(attributed.collect())).await;
                 if is_past {
                     break;
                 }

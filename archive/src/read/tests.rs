@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use tempfile::TempDir;
 use tokio::sync::mpsc::channel;
 use vaultdb_kv::backup::{descendant_id, BackupEncoder, BackupFormat, BackupHeader, Piece, RestoreStep};
-use vaultdb_kv::{version, Key, KeyEvent, Revision, Versioned};
+use vaultdb_kv::{version, Key, KeyEvent, Note, Revision, Versioned};
 
 use super::{list_clusters, verify, RestoreError, Saving, Source, Target};
 use crate::line::cluster_of;
@@ -22,6 +22,8 @@ fn events(revision: Revision) -> impl Iterator<Item = KeyEvent> {
     let (count, bytes) = if revision == LARGE { (6, 100_000) } else { (2, 1) };
     (0..count).map(move |number| KeyEvent {
         new_lease: None,
+        author: None,
+        note: Note::new(&format!("of {revision}")).ok(),
         key: Key::new(format!("k{number}")).unwrap(),
         revision,
         time_ms: revision * 1_000,
@@ -81,7 +83,8 @@ impl Sample {
 
     async fn segment(&self, id: &str, revisions: RangeInclusive<Revision>) -> String {
         let (first, last) = (*revisions.start(), *revisions.end());
-        let mut encoder = SegmentEncoder::begin(cluster_of(id), first - 1, Some((first - 1) * 1_000));
+        let mut encoder =
+            SegmentEncoder::begin(cluster_of(id), first - 1, Some((first - 1) * 1_000), version::ATTRIBUTION);
         revisions.flat_map(events).for_each(|event| encoder.change(event));
         self.store(id, last, Kind::Segment { after: first - 1, first_ms: first * 1_000 }, encoder.end(last))
             .await
@@ -119,7 +122,8 @@ async fn read(source: &mut Source) -> Result<(Revision, Revision), RestoreError>
         RestoreStep::Changes(changes) => changes.clone(),
         _ => Vec::new(),
     });
-    assert!(changes.eq((header.revision + 1..=moment.revision).flat_map(events).map(Into::into)), "{plan:?}");
+    let expected = (header.revision + 1..=moment.revision).flat_map(events);
+    assert!(changes.eq(expected.map(|event| (event.clone().into(), event.attribution()))), "{plan:?}");
     assert_eq!(moment.time_ms, moment.revision * 1_000);
     Ok((header.revision, moment.revision))
 }

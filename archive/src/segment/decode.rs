@@ -2,7 +2,7 @@
 //!
 //! Invariant: changes are returned only after the checksum of their frame was verified, and they fit the name of the object.
 
-use vaultdb_kv::{KeyEvent, Lease, Revision, Versioned};
+use vaultdb_kv::{AuthorName, KeyEvent, Lease, Note, Revision, Versioned};
 
 use super::format::{
     checksum, magic, Entry, CHECKSUM_BYTES, FRAME_BYTES_MAX, LENGTH_BYTES, NAME, UNMARKED_VERSION, VERSION,
@@ -18,7 +18,7 @@ pub struct Changes {
     pub follows: Option<u64>,
     /// The leases of keys in this frame or a later one. A lease that had ended when the segment was written is missing.
     pub leases: Vec<Lease>,
-    /// The events in the order of the history, without [`KeyEvent::before`].
+    /// The events in the order of the history, without [`KeyEvent::before`]. Each has the author and the note of its revision.
     pub events: Vec<KeyEvent>,
 }
 
@@ -28,6 +28,8 @@ pub struct SegmentReader {
     object: Object,
     checksum: u32,
     state: State,
+    /// The author and the note of the current revision.
+    attributed: (Option<AuthorName>, Option<Note>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,17 +47,20 @@ impl SegmentReader {
         cluster_id: &str,
         object: Object,
     ) -> Result<Self, ArchiveError> {
-        let expected = magic(VERSION);
-        let bytes = input.read(expected.len()).await?;
-        if bytes != expected && bytes != magic(UNMARKED_VERSION) {
-            return Err(match bytes.get(NAME.len()) {
-                Some(&found) if bytes == magic(found) => {
-                    ArchiveError::UnknownFormat { object: input.url().to_owned(), found, known: VERSION }
-                }
-                _ => input.damaged("it does not begin like a segment"),
-            });
+        let bytes = input.read(magic(VERSION).len()).await?;
+        match bytes.get(NAME.len()).copied().filter(|found| bytes == magic(*found)) {
+            Some(UNMARKED_VERSION..=VERSION) => {}
+            Some(found) => {
+                return Err(ArchiveError::UnknownFormat {
+                    object: input.url().to_owned(),
+                    found,
+                    known: VERSION,
+                })
+            }
+            None => return Err(input.damaged("it does not begin like a segment")),
         }
-        Ok(Self { input, cluster_id: cluster_id.to_owned(), object, checksum: 0, state: State::Unread })
+        let cluster_id = cluster_id.to_owned();
+        Ok(Self { input, cluster_id, object, checksum: 0, state: State::Unread, attributed: (None, None) })
     }
 
     /// Returns the changes of the next frame, or `None` once the segment is known to be complete.
@@ -98,7 +103,7 @@ impl SegmentReader {
     }
 
     /// Checks that an entry may follow the earlier ones, and adds it to `changes`. Returns the state after the entry.
-    fn accept(&self, entry: Entry, changes: &mut Changes) -> Result<State, String> {
+    fn accept(&mut self, entry: Entry, changes: &mut Changes) -> Result<State, String> {
         let (reached, reached_ms) = match self.state {
             State::InRevision { revision, time_ms } => (revision, time_ms),
             _ => self.object.beginning(),
@@ -120,7 +125,12 @@ impl SegmentReader {
                     && (reached + 1..=self.object.revision).contains(&revision)
                     && (reached_ms..=self.object.time_ms).contains(&time_ms) =>
             {
-                return Ok(State::InRevision { revision, time_ms })
+                self.attributed = (None, None);
+                return Ok(State::InRevision { revision, time_ms });
+            }
+            Entry::Attributed { author, note } if matches!(self.state, State::InRevision { .. }) => {
+                self.attributed = (author, note);
+                return Ok(self.state);
             }
             Entry::Lease { terms, grant } if is_open => {
                 changes.leases.push(Lease::of_saved(terms, grant));
@@ -138,7 +148,17 @@ impl SegmentReader {
         let State::InRevision { revision, time_ms } = self.state else {
             return Err("a change has no revision".into());
         };
-        changes.events.push(KeyEvent { key, revision, time_ms, before: None, after, new_lease: None });
+        let (author, note) = self.attributed.clone();
+        changes.events.push(KeyEvent {
+            key,
+            revision,
+            time_ms,
+            before: None,
+            after,
+            new_lease: None,
+            author,
+            note,
+        });
         Ok(self.state)
     }
 }

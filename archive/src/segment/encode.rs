@@ -3,9 +3,9 @@
 use std::mem::take;
 
 use bytes::Bytes;
-use vaultdb_kv::{KeyEvent, Lease, Revision, Versioned};
+use vaultdb_kv::{version, KeyEvent, Lease, Revision, Versioned};
 
-use super::format::{checksum, magic, Entry, FRAME_BYTES, UNMARKED_VERSION, VERSION};
+use super::format::{checksum, magic, Entry, FRAME_BYTES, UNATTRIBUTED_VERSION, UNMARKED_VERSION, VERSION};
 
 #[derive(Debug)]
 pub struct SegmentEncoder {
@@ -17,13 +17,26 @@ pub struct SegmentEncoder {
     /// Of the latest change.
     revision: Revision,
     framed_bytes: usize,
+    cluster_version: u32,
 }
 
 impl SegmentEncoder {
     /// Begins the changes after a revision. `mark` is `None` if that revision is compacted.
-    pub fn begin(cluster_id: &str, after: Revision, mark: Option<u64>) -> Self {
-        let output = vec![magic(mark.map_or(UNMARKED_VERSION, |_| VERSION)).into()];
-        let mut encoder = Self { entries: Vec::new(), output, checksum: 0, revision: after, framed_bytes: 0 };
+    pub fn begin(cluster_id: &str, after: Revision, mark: Option<u64>, cluster_version: u32) -> Self {
+        let format = match mark {
+            _ if cluster_version >= version::ATTRIBUTION => VERSION,
+            Some(_) => UNATTRIBUTED_VERSION,
+            None => UNMARKED_VERSION,
+        };
+        let output = vec![magic(format).into()];
+        let mut encoder = Self {
+            entries: Vec::new(),
+            output,
+            checksum: 0,
+            revision: after,
+            framed_bytes: 0,
+            cluster_version,
+        };
         encoder.push(&Entry::Begin { cluster_id: cluster_id.to_owned(), after });
         if let Some(mark) = mark {
             encoder.push(&Entry::Follows { mark });
@@ -32,15 +45,18 @@ impl SegmentEncoder {
     }
 
     /// Comes before the first change that attaches a key to it.
-    pub fn lease(&mut self, lease: Lease, cluster_version: u32) {
-        self.push(&Entry::Lease { grant: lease.saved_grant(cluster_version), terms: lease.terms });
+    pub fn lease(&mut self, lease: Lease) {
+        self.push(&Entry::Lease { grant: lease.saved_grant(self.cluster_version), terms: lease.terms });
     }
 
     /// The next change, in the order of the history.
-    pub fn change(&mut self, KeyEvent { key, revision, time_ms, after, .. }: KeyEvent) {
+    pub fn change(&mut self, KeyEvent { key, revision, time_ms, after, author, note, .. }: KeyEvent) {
         if revision != self.revision {
             self.revision = revision;
             self.push(&Entry::Revision { revision, time_ms });
+            if self.cluster_version >= version::ATTRIBUTION && (author.is_some() || note.is_some()) {
+                self.push(&Entry::Attributed { author, note });
+            }
         }
         self.push(&match after {
             Some(Versioned { value, created, version, lease, .. }) => {

@@ -2,12 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
-use vaultdb_kv::{Key, LeaseId, LeaseTerms, Revision, Value};
+use vaultdb_kv::{AuthorName, Key, LeaseId, LeaseTerms, Note, Revision, Value};
 
 /// A segment begins with this name, the version, and the CRC-32C of both.
 pub(super) const NAME: &[u8] = b"VaultDB changes\n";
-pub(super) const VERSION: u8 = 2;
-/// Lacks [`Entry::Follows`].
+pub(super) const VERSION: u8 = 3;
+/// This version lacks [`Entry::Attributed`].
+pub(super) const UNATTRIBUTED_VERSION: u8 = 2;
+/// This version also lacks [`Entry::Follows`].
 pub(super) const UNMARKED_VERSION: u8 = 1;
 pub(super) const LENGTH_BYTES: usize = 4;
 pub(super) const CHECKSUM_BYTES: usize = 4;
@@ -58,5 +60,10 @@ pub(super) enum Entry {
     /// The mark of the revision after which the segment begins.
     Follows {
         mark: u64,
+    },
+    /// The author and the note of the current revision. This comes before its first change.
+    Attributed {
+        author: Option<AuthorName>,
+        note: Option<Note>,
     },
 }

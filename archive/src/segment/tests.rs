@@ -3,7 +3,7 @@ use std::sync::Arc;
 use age::secrecy::ExposeSecret;
 use object_store::memory::InMemory;
 use object_store::ObjectStoreExt;
-use vaultdb_kv::{Key, KeyEvent, Lease, LeaseId, LeaseTerms, Revision, Ttl, Versioned};
+use vaultdb_kv::{version, Key, KeyEvent, Lease, LeaseId, LeaseTerms, Note, Revision, Ttl, Versioned};
 
 use super::format::{magic, FRAME_BYTES, VERSION};
 use super::*;
@@ -18,6 +18,8 @@ fn event(key: &'static str, revision: Revision, after: Option<Versioned>) -> Key
         before: None,
         after,
         new_lease: None,
+        author: None,
+        note: None,
     }
 }
 
@@ -29,9 +31,13 @@ fn sample() -> (Object, Changes) {
     (segment([2, 6], [30, 50]), Changes { follows: Some(20), leases: vec![Lease::new(terms, 9, 0)], events })
 }
 
-fn encode(Changes { follows, leases, events }: Changes) -> Vec<bytes::Bytes> {
-    let mut encoder = SegmentEncoder::begin("c", 2, follows);
-    leases.into_iter().for_each(|lease| encoder.lease(lease, vaultdb_kv::version::SAVED_IMPLICIT_LEASES));
+fn encode(changes: Changes) -> Vec<bytes::Bytes> {
+    encode_at(version::ATTRIBUTION, changes)
+}
+
+fn encode_at(cluster_version: u32, Changes { follows, leases, events }: Changes) -> Vec<bytes::Bytes> {
+    let mut encoder = SegmentEncoder::begin("c", 2, follows, cluster_version);
+    leases.into_iter().for_each(|lease| encoder.lease(lease));
     events.into_iter().for_each(|event| encoder.change(event));
     encoder.end(6)
 }
@@ -82,8 +88,19 @@ fn encoding_is_pinned() {
     {
         let [magic, frame] = [[&b"VaultDB changes\n"[..], &[version]].concat(), [beginning, rest].concat()]
             .map(|part| [&part[..], &crc32c::crc32c(&part).to_be_bytes()].concat());
-        assert_eq!(encode(Changes { follows, ..sample().1 }).concat(), [magic, frame].concat());
+        assert_eq!(encode_at(7, Changes { follows, ..sample().1 }).concat(), [magic, frame].concat());
     }
+}
+
+#[tokio::test]
+async fn version_3_has_the_note_of_a_revision_once() {
+    let (object, mut changes) = sample();
+    changes.events[..2].iter_mut().for_each(|event| event.note = Note::new("why").ok());
+    let bytes = encode(changes.clone()).concat();
+    assert_eq!(bytes[16], 3);
+    let count = |part: &[u8]| bytes.windows(part.len()).filter(|window| *window == part).count();
+    assert_eq!([count(b"\x01\x03\x1e\x07\0\x01\x03why\x02"), count(b"why")], [1, 1]);
+    assert_eq!(decode(&bytes, "c", object, &Identities::default()).await, Ok(changes));
 }
 
 #[tokio::test]
@@ -142,5 +159,5 @@ async fn a_segment_is_only_valid_under_its_own_name() {
         assert!(damage(&bytes, "c", segment(revisions, times)).await.contains("do not match its name"));
     }
     let newer = decode(&magic(VERSION + 1), "c", object, &Identities::default()).await;
-    assert!(matches!(newer, Err(ArchiveError::UnknownFormat { found: 3, known: 2, .. })), "{newer:?}");
+    assert!(matches!(newer, Err(ArchiveError::UnknownFormat { found: 4, known: 3, .. })), "{newer:?}");
 }

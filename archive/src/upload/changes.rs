@@ -152,7 +152,12 @@ struct Segment<'t> {
 impl<'t> Segment<'t> {
     async fn begin(target: &'t Target, after: Revision) -> Result<Self, ReadError> {
         let mark = target.history(move |history| history.mark(after)).await?;
-        let encoder = SegmentEncoder::begin(cluster_of(&target.cluster_id), after, mark);
+        let encoder = SegmentEncoder::begin(
+            cluster_of(&target.cluster_id),
+            after,
+            mark,
+            target.worker.cluster_version(),
+        );
         Ok(Self { target, encoder, known_leases: HashSet::new(), first_ms: None, last: None })
     }
 
@@ -170,7 +175,7 @@ impl<'t> Segment<'t> {
             };
             let of_event = || event.new_lease.as_deref().map(implicit);
             if let Some(lease) = leases::find_stale(&self.target.worker, id).or_else(of_event) {
-                self.encoder.lease(lease, self.target.worker.cluster_version());
+                self.encoder.lease(lease);
             }
         }
         if self.last.is_none_or(|(revision, _)| revision < event.revision) {

@@ -180,10 +180,14 @@ async fn read(source: &mut Source) -> Result<Restored, RestoreError> {
     let apply = async {
         while let Some(step) = steps.recv().await {
             match step {
-                RestoreStep::Backup(Piece::Block(records)) => keys.extend(records),
+                RestoreStep::Backup(Piece::Block(records)) => {
+                    keys.extend(records.into_iter().map(|(key, stored, _)| (key, stored)))
+                }
                 RestoreStep::Backup(Piece::Leases(more)) | RestoreStep::Leases(more) => leases.extend(more),
                 RestoreStep::Changes(changes) => {
-                    changes.into_iter().for_each(|change| set(&mut keys, change.key.clone(), change.after()));
+                    changes
+                        .into_iter()
+                        .for_each(|(change, _)| set(&mut keys, change.key.clone(), change.after()));
                 }
                 _ => {}
             }

@@ -8,7 +8,7 @@ from ._transport import Request
 from ._types import Error, NotApplied, OutcomeUnknown, Undone
 
 
-async def copy(nodes: Nodes, path: str, skip_leased: bool) -> int:
+async def copy(nodes: Nodes, path: str, skip_leased: bool, headers: dict[str, str]) -> int:
     """Copies or moves keys. It fails if a key that the source had at the start is missing, or if the node cannot tell."""
     is_move = path.startswith("/v1/move")
     # The dry run names the request for the first batch. Unlike one that the client composes, that can be repeated safely.
@@ -18,7 +18,7 @@ async def copy(nodes: Nodes, path: str, skip_leased: bool) -> int:
     can_tell = True
     while batch["next"]:
         try:
-            batch = (await nodes.request(Request("POST", batch["next"]))).json()
+            batch = (await nodes.request(Request("POST", batch["next"], headers))).json()
         except NotApplied as error:
             raise _stopped(error, keys) from None
         keys += batch["keys"]
@@ -42,7 +42,7 @@ async def copy(nodes: Nodes, path: str, skip_leased: bool) -> int:
     return keys
 
 
-async def undo(nodes: Nodes, prefix: bytes | None, to: int | str | timedelta, skip_leased: bool) -> Undone:
+async def undo(nodes: Nodes, prefix: bytes | None, to: int | str | timedelta, skip_leased: bool, headers: dict[str, str]) -> Undone:
     """Without a prefix, it undoes all keys."""
     # A diff turns the time into revisions. Only with those does a repeated request leave newer writes alone.
     query = with_query("/v1/diff", prefix=prefix, limit=1, consistency="linearizable", **{"from": to})
@@ -55,7 +55,7 @@ async def undo(nodes: Nodes, prefix: bytes | None, to: int | str | timedelta, sk
     is_in_doubt = False
     while path:
         try:
-            report = (await nodes.request(Request("POST", path))).json()
+            report = (await nodes.request(Request("POST", path, headers))).json()
         except NotApplied as error:
             if is_in_doubt:
                 raise OutcomeUnknown(str(error), error.code) from None

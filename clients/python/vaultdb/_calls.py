@@ -15,6 +15,7 @@ from ._encoding import (
     duration_text,
     field,
     key_path,
+    note_headers,
     revision_of_etag,
     to_bytes,
     to_change,
@@ -85,36 +86,41 @@ class Calls(BaseClient):
         if_absent: bool = False,
         ttl: Duration | None = None,
         lease: str | None = None,
+        note: str | None = None,
     ) -> int:
-        """Returns the key's new revision. The key is deleted after `ttl` seconds, or when `lease` ends."""
+        """Returns the key's new revision. The key is deleted after `ttl` seconds, or when `lease` ends.
+
+        Every write of keys takes a `note` of up to 200 bytes, such as a commit. `history` and `log` return it.
+        """
         path = with_query(key_path(key), ttl=None if ttl is None else duration_text(ttl), lease=lease)
-        answer = await self._nodes.request(Request("PUT", path, write_headers(if_revision, if_absent), to_bytes(value)))
+        answer = await self._nodes.request(Request("PUT", path, write_headers(if_revision, if_absent, note=note), to_bytes(value)))
         return int(answer.json()["revision"])
 
-    async def delete(self, key: str | bytes, *, if_revision: int | None = None) -> bool:
+    async def delete(self, key: str | bytes, *, if_revision: int | None = None, note: str | None = None) -> bool:
         """Returns whether the key existed."""
-        answer = await self._nodes.request(Request("DELETE", key_path(key), write_headers(if_revision)))
+        answer = await self._nodes.request(Request("DELETE", key_path(key), write_headers(if_revision, note=note)))
         return bool(answer.json()["deleted"])
 
-    async def delete_prefix(self, prefix: str | bytes) -> int:
+    async def delete_prefix(self, prefix: str | bytes, *, note: str | None = None) -> int:
         """Deletes all keys that begin with `prefix` in one write, and returns their number. For all keys, use `delete_all`."""
-        answer = await self._nodes.request(Request("DELETE", with_query("/v1/kv", prefix=to_bytes(prefix)), write_headers()))
+        answer = await self._nodes.request(Request("DELETE", with_query("/v1/kv", prefix=to_bytes(prefix)), write_headers(note=note)))
         return int(answer.json()["deleted"])
 
-    async def delete_all(self) -> int:
+    async def delete_all(self, *, note: str | None = None) -> int:
         """Deletes all keys of the cluster in one write, and returns their number."""
-        answer = await self._nodes.request(Request("DELETE", with_query("/v1/kv", all=True), write_headers()))
+        answer = await self._nodes.request(Request("DELETE", with_query("/v1/kv", all=True), write_headers(note=note)))
         return int(answer.json()["deleted"])
 
-    async def txn(self, transaction: dict[str, Any]) -> dict[str, Any]:
+    async def txn(self, transaction: dict[str, Any], *, note: str | None = None) -> dict[str, Any]:
         """Takes and returns the JSON of `POST /v1/txn`. A comparison that does not hold is no error: see "succeeded"."""
-        answer = await self._nodes.request(Request("POST", "/v1/txn", write_headers(), json.dumps(as_json(transaction)).encode()))
+        body = json.dumps(as_json(transaction)).encode()
+        answer = await self._nodes.request(Request("POST", "/v1/txn", write_headers(note=note), body))
         return dict(answer.json())
 
-    async def incr(self, key: str | bytes, by: int = 1, *, ttl: Duration | None = None) -> int:
+    async def incr(self, key: str | bytes, by: int = 1, *, ttl: Duration | None = None, note: str | None = None) -> int:
         """Adds to a counter in one write, and returns its new value. A missing key counts as 0, and is deleted after `ttl` seconds."""
         path = with_query("/v1/incr/" + quote(key, safe=""), by=by, ttl=None if ttl is None else duration_text(ttl))
-        answer = await self._nodes.request(Request("POST", path, write_headers()))
+        answer = await self._nodes.request(Request("POST", path, write_headers(note=note)))
         return int(answer.json()["value"])
 
     def items(self, prefix: str | bytes = "", *, stale: bool = False, revision: int | None = None) -> Pages[Item]:
@@ -143,36 +149,50 @@ class Calls(BaseClient):
         """The revisions that changed these keys, newest first. `since` is a revision, a time, or an age such as "10m"."""
         return Pages(Chain(self._nodes, with_query("/v1/log", prefix=prefix, by=by, since=since), "entries").next_page, to_change)
 
-    async def undo(self, prefix: str | bytes, to: int | str | timedelta, *, skip_leased: bool = False) -> Undone:
+    async def undo(self, prefix: str | bytes, to: int | str | timedelta, *, skip_leased: bool = False, note: str | None = None) -> Undone:
         """Takes the keys that begin with `prefix` back to a revision, a time, or an age such as "10m". Many keys take several writes.
 
         An empty prefix is refused. Without `skip_leased`, it raises `Error` at a key that had a lease then, or was created with one.
         """
-        return await _bulk.undo(self._nodes, to_bytes(prefix), to, skip_leased)
+        return await _bulk.undo(self._nodes, to_bytes(prefix), to, skip_leased, note_headers(note))
 
-    async def undo_all(self, to: int | str | timedelta, *, skip_leased: bool = False) -> Undone:
+    async def undo_all(self, to: int | str | timedelta, *, skip_leased: bool = False, note: str | None = None) -> Undone:
         """Like `undo`, for all keys of the cluster."""
-        return await _bulk.undo(self._nodes, None, to, skip_leased)
+        return await _bulk.undo(self._nodes, None, to, skip_leased, note_headers(note))
 
     async def copy(
-        self, source: str | bytes, target: str | bytes, *, prefix: bool = False, overwrite: bool = False, skip_leased: bool = False
+        self,
+        source: str | bytes,
+        target: str | bytes,
+        *,
+        prefix: bool = False,
+        overwrite: bool = False,
+        skip_leased: bool = False,
+        note: str | None = None,
     ) -> int:
         """Returns the number of keys. More than 128 take several writes; after an error, the same call does the rest.
 
         Keys with a lease are left out, and without `skip_leased`, it then raises `Error`.
         """
         path = with_query("/v1/copy", **{"prefix" if prefix else "key": source}, to=target, overwrite=overwrite)
-        return await _bulk.copy(self._nodes, path, skip_leased)
+        return await _bulk.copy(self._nodes, path, skip_leased, note_headers(note))
 
     async def move(
-        self, source: str | bytes, target: str | bytes, *, prefix: bool = False, overwrite: bool = False, skip_leased: bool = False
+        self,
+        source: str | bytes,
+        target: str | bytes,
+        *,
+        prefix: bool = False,
+        overwrite: bool = False,
+        skip_leased: bool = False,
+        note: str | None = None,
     ) -> int:
         """Like `copy`, but each key leaves the source in the write that brings it to the target.
 
         It raises `Error` if another client has removed a key before its turn, or if the node cannot tell.
         """
         path = with_query("/v1/move", **{"prefix" if prefix else "key": source}, to=target, overwrite=overwrite)
-        return await _bulk.copy(self._nodes, path, skip_leased)
+        return await _bulk.copy(self._nodes, path, skip_leased, note_headers(note))
 
     async def grant_lease(self, ttl: Duration) -> str:
         """Returns the id of a lease that ends after `ttl` seconds without a `keep_alive`."""

@@ -7,16 +7,25 @@ from datetime import timedelta
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from ._types import Change, Item, Version
+from ._types import Change, Item, NotApplied, Version
 
 Parameter = str | bytes | int | timedelta | None
 # A number counts seconds.
 Duration = float | timedelta
 
 
-def write_headers(if_revision: int | None = None, if_absent: bool = False) -> dict[str, str]:
+def note_headers(note: str | None) -> dict[str, str]:
+    if note is None:
+        return {}
+    # A line break would end the header. The node checks the rest.
+    if any(character < " " or character == "\x7f" for character in note):
+        raise NotApplied("a note must be one line, without control characters", "invalid_parameter")
+    return {"Vault-Note": note}
+
+
+def write_headers(if_revision: int | None = None, if_absent: bool = False, *, note: str | None = None) -> dict[str, str]:
     # The same for all attempts, so the cluster applies at most one.
-    headers = {"Idempotency-Key": str(uuid.uuid4())}
+    headers = {"Idempotency-Key": str(uuid.uuid4())} | note_headers(note)
     if if_revision is not None:
         headers["If-Match"] = f'"{int(if_revision)}"'
     if if_absent:
@@ -66,12 +75,16 @@ def to_item(item: dict[str, Any]) -> Item:
 
 def to_change(entry: dict[str, Any]) -> Change:
     keys = [field(changed, "key") for changed in entry["keys"]]
-    return Change(entry["revision"], entry["time_ms"], entry.get("author"), keys, entry["count"])
+    change = Change(entry["revision"], entry["time_ms"], entry.get("author"), keys, entry["count"])
+    change.note = entry.get("note")
+    return change
 
 
 def to_version(entry: dict[str, Any]) -> Version:
     value = None if entry["state"] is None else field(entry["state"], "value")
-    return Version(value, entry["revision"], entry["time_ms"], entry.get("author"))
+    version = Version(value, entry["revision"], entry["time_ms"], entry.get("author"))
+    version.note = entry.get("note")
+    return version
 
 
 def revision_of_etag(etag: str) -> int:

@@ -44,7 +44,7 @@ class Lock(NamedTuple):
     fence: int
 
 
-class Change(NamedTuple):
+class _ChangeFields(NamedTuple):
     revision: int
     time_ms: int | None
     author: str | None
@@ -52,11 +52,23 @@ class Change(NamedTuple):
     key_count: int
 
 
-class Version(NamedTuple):
+class Change(_ChangeFields):
+    """A revision in the log. Its note is not a part of the tuple."""
+
+    note: str | None = None
+
+
+class _VersionFields(NamedTuple):
     value: bytes | None  # None if the key was deleted
     revision: int
     time_ms: int | None
     author: str | None
+
+
+class Version(_VersionFields):
+    """A version of a key. Its note is not a part of the tuple."""
+
+    note: str | None = None
 
 
 class Undone(NamedTuple):

@@ -114,7 +114,7 @@ impl Auth {
         let users = self.users.users().values().map(|user| {
             let stored = StoredUser {
                 name: user.name.clone(),
-                password: user.password.clone().map(|hash| hash.0).unwrap_or_default(),
+                password: user.password.as_ref().map(|hash| hash.bcrypt().to_owned()).unwrap_or_default(),
                 roles: user.roles.iter().cloned().collect(),
                 options: Some(UserOptions { no_password: user.password.is_none() }),
             };

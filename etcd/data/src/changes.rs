@@ -44,7 +44,7 @@ impl Changes {
         Ok(Self { sorter: Sorter::new(scratch_dir, scratch_bytes_max)?, encoded: Vec::new() })
     }
 
-    pub(crate) fn add(&mut self, (key, stored): Record, blob: Option<OmittedBlob>) -> io::Result<()> {
+    pub(crate) fn add(&mut self, (key, stored, _): Record, blob: Option<OmittedBlob>) -> io::Result<()> {
         let Versioned { value, revision, created, version, lease } = stored;
         let lease = lease.map_or(0, LeaseId::get);
         self.encoded.clear();

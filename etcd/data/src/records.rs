@@ -10,7 +10,7 @@ use bytes::Bytes;
 use vaultdb_kv::backup::{Piece, Record};
 use vaultdb_kv::limits::{KEY_BYTES_MAX, LEASES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::Sha256;
-use vaultdb_kv::{Key, KeyBounds, Lease, LeaseId, LeaseTerms, Ttl, Versioned};
+use vaultdb_kv::{Attribution, Key, KeyBounds, Lease, LeaseId, LeaseTerms, Ttl, Versioned};
 
 use crate::bbolt::BoltFile;
 use crate::error::{damaged, quoted, refused, Result};
@@ -130,7 +130,7 @@ fn record(stored: KeyValue, leases: &[StoredLease]) -> Result<Record> {
     let lease = LeaseId::new(lease).filter(|_| has_lease(leases, lease));
     match Key::new(key.clone()) {
         Ok(key) if value.len() <= VALUE_BYTES_MAX_MAX => {
-            Ok((key, Versioned { value, revision, created, version, lease }))
+            Ok((key, Versioned { value, revision, created, version, lease }, Attribution::default()))
         }
         _ => Err(refused(format!(
             "the key {} has {} bytes and its value {}, but the limits are {KEY_BYTES_MAX} and \

@@ -10,18 +10,19 @@ use super::credentials::SavedCredentials;
 use super::encode::etcd_padding;
 use super::format::{
     magic, BackupFormat, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, CREDENTIALS,
-    CREDENTIAL_BYTES_MAX, FRAME_HEAD_BYTES, HAS_LEASE, HAS_VERSION, HEADER, HEADER_BYTES_MAX, LEASES,
-    LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES, NAME, RECORD_HEAD_BYTES, SECURITY, TRAILER, TRAILER_BYTES,
-    VERSION_BYTES,
+    CREDENTIAL_BYTES_MAX, FRAME_HEAD_BYTES, HAS_ATTRIBUTION, HAS_LEASE, HAS_VERSION, HEADER,
+    HEADER_BYTES_MAX, LEASES, LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES, NAME, RECORD_HEAD_BYTES,
+    SECURITY, TRAILER, TRAILER_BYTES, VERSION_BYTES,
 };
 use super::header::BackupHeader;
+use crate::attribution::Attribution;
 use crate::key::{Key, Revision, Versioned};
 use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
 use crate::member::check_node_name;
 use crate::sha256::Sha256;
 use crate::text::hex;
 
-pub type Record = (Key, Versioned);
+pub type Record = (Key, Versioned, Attribution);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
@@ -232,7 +233,7 @@ impl BackupDecoder {
     fn records(&mut self, block: Bytes) -> Result<Vec<Record>, String> {
         let records = decode_records(block)?;
         let mut previous = self.last_key.as_ref();
-        for (key, Versioned { revision, .. }) in &records {
+        for (key, Versioned { revision, .. }, _) in &records {
             if previous.is_some_and(|previous| previous >= key) {
                 return Err(format!("{key:?} does not follow the key before it"));
             }
@@ -286,7 +287,7 @@ fn next_record(block: &mut Bytes) -> Result<Record, String> {
     let revision = block.get_u64();
     let has_version = flags_and_key_bytes & HAS_VERSION != 0;
     let has_lease = flags_and_key_bytes & HAS_LEASE != 0;
-    let key_bytes = usize::from(flags_and_key_bytes & !(HAS_VERSION | HAS_LEASE));
+    let key_bytes = usize::from(flags_and_key_bytes & !(HAS_VERSION | HAS_LEASE | HAS_ATTRIBUTION));
     let optional_bytes = usize::from(has_version) * VERSION_BYTES + usize::from(has_lease) * LEASE_ID_BYTES;
     if block.len() < optional_bytes + key_bytes + value_bytes {
         return Err(TRUNCATED.into());
@@ -303,7 +304,19 @@ fn next_record(block: &mut Bytes) -> Result<Record, String> {
     if has_version && (created >= revision || version < 2) {
         return Err(format!("{key:?} cannot have version {version} and create revision {created}"));
     }
-    Ok((key, Versioned { value, revision, created, version, lease }))
+    let attribution = match flags_and_key_bytes & HAS_ATTRIBUTION {
+        0 => Attribution::default(),
+        _ => next_attribution(block)
+            .ok_or_else(|| format!("the author or the note of {key:?} is malformed"))?,
+    };
+    Ok((key, Versioned { value, revision, created, version, lease }, attribution))
+}
+
+fn next_attribution(block: &mut Bytes) -> Option<Attribution> {
+    let bytes = usize::from(block.try_get_u16().ok()?);
+    let attribution = Attribution::decode(block.get(..bytes)?);
+    block.advance(bytes);
+    attribution
 }
 
 fn leases(mut payload: &[u8]) -> Option<Vec<Lease>> {

@@ -2,8 +2,8 @@
 
 use super::credentials::CredentialFrame;
 use super::format::{
-    BackupFormat, BLOCK, CHECKSUM_BYTES, FRAME_HEAD_BYTES, HAS_LEASE, HAS_VERSION, HEADER, LEASES,
-    RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES,
+    BackupFormat, BLOCK, CHECKSUM_BYTES, FRAME_HEAD_BYTES, HAS_ATTRIBUTION, HAS_LEASE, HAS_VERSION, HEADER,
+    LEASES, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES,
 };
 use super::header::BackupHeader;
 use crate::lease::{Lease, LeaseTerms};
@@ -17,7 +17,9 @@ pub fn encode_record(item: &ListItem<'_>, out: &mut Vec<u8>) {
     let key_bytes = u16::try_from(item.key.len()).expect(KEY_FITS);
     let value_bytes = u32::try_from(value.len()).expect("a value is far below 4 GiB");
     out.reserve(RECORD_HEAD_BYTES + item.key.len() + value.len());
-    let flags = if item.version > 1 { HAS_VERSION } else { 0 } | item.lease.map_or(0, |_| HAS_LEASE);
+    let flags = if item.version > 1 { HAS_VERSION } else { 0 }
+        | item.lease.map_or(0, |_| HAS_LEASE)
+        | if item.attribution.is_empty() { 0 } else { HAS_ATTRIBUTION };
     out.extend_from_slice(&(key_bytes | flags).to_be_bytes());
     out.extend_from_slice(&value_bytes.to_be_bytes());
     out.extend_from_slice(&item.revision.to_be_bytes());
@@ -28,11 +30,16 @@ pub fn encode_record(item: &ListItem<'_>, out: &mut Vec<u8>) {
     out.extend(item.lease.into_iter().flat_map(|id| id.get().to_be_bytes()));
     out.extend_from_slice(item.key);
     out.extend_from_slice(value);
+    if !item.attribution.is_empty() {
+        let bytes = u16::try_from(item.attribution.len()).expect("a name and a note have less than 2 KiB");
+        out.extend_from_slice(&bytes.to_be_bytes());
+        out.extend_from_slice(item.attribution);
+    }
 }
 
 const SECTOR_BYTES: u64 = 512;
 const KEY_FITS: &str = "a key is at most 4 KiB";
-const _: () = assert!(KEY_BYTES_MAX < HAS_LEASE as usize, "{}", KEY_FITS);
+const _: () = assert!(KEY_BYTES_MAX < HAS_ATTRIBUTION as usize, "{}", KEY_FITS);
 
 /// Encodes a backup in pieces, in constant memory.
 #[derive(Debug)]
@@ -44,7 +51,7 @@ pub struct BackupEncoder {
 }
 
 impl BackupEncoder {
-    /// Returns an encoder and the first bytes of the backup. Nodes write format 3 if credentials follow, and otherwise format 2.
+    /// Returns an encoder and the first bytes of the backup. The format must allow all that follows.
     pub fn begin(header: &BackupHeader, format: BackupFormat) -> (Self, Vec<u8>) {
         let mut out = format.magic();
         push_frame(HEADER, &header.encode(), &mut out);

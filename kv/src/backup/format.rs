@@ -6,7 +6,7 @@ use crate::sha256::SHA256_BYTES;
 pub(super) const NAME: &[u8] = b"VaultDB backup\n";
 pub(super) const MAGIC_BYTES: usize = NAME.len() + 1 + CHECKSUM_BYTES;
 
-/// The request header with which a client asks for format 2, which leaves out the credentials.
+/// The request header with which a client names the newest format that it reads. Format 2 leaves out the credentials.
 pub const FORMAT_HEADER: &str = "vault-backup-format";
 
 /// Each release reads its own format and all earlier ones.
@@ -20,10 +20,12 @@ pub enum BackupFormat {
     V2 = 2,
     /// Release 0.5.0 added the tokens, users and roles of a secure cluster.
     V3 = 3,
+    /// Release 0.10.0 added the time, author and note of each key.
+    V4 = 4,
 }
 
 impl BackupFormat {
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
 
     /// Returns the newest format whose number is at most this one.
     pub(super) fn up_to(number: u8) -> Self {
@@ -31,6 +33,7 @@ impl BackupFormat {
             0 => Self::V0,
             1 => Self::V1,
             2 => Self::V2,
+            3 => Self::V3,
             _ => Self::NEWEST,
         }
     }
@@ -38,7 +41,7 @@ impl BackupFormat {
     pub(super) fn magic(self) -> Vec<u8> {
         match self {
             Self::V0 => [NAME, &[1]].concat(),
-            Self::V1 | Self::V2 | Self::V3 => magic(self as u8),
+            Self::V1 | Self::V2 | Self::V3 | Self::V4 => magic(self as u8),
         }
     }
 }
@@ -74,6 +77,8 @@ pub(super) const VERSION_BYTES: usize = 8 + 8;
 /// This bit of the key's length is set if the id of its lease comes next.
 pub(super) const HAS_LEASE: u16 = 1 << 14;
 pub(super) const LEASE_ID_BYTES: usize = 8;
+/// This bit of the key's length is set if the value is followed by the length of an attribution (u16), and by the attribution.
+pub(super) const HAS_ATTRIBUTION: u16 = 1 << 13;
 /// The head of a lease has its id, its TTL, the time of its grant, and the length of its owner.
 pub(super) const LEASE_HEAD_BYTES: usize = LEASE_ID_BYTES + 8 + 8 + 1;
 /// The trailer has the number of keys, the number of bytes before it, and the SHA-256 of those bytes.

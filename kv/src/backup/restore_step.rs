@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::decode::Piece;
+use crate::attribution::Attribution;
 use crate::follow::KeyChange;
 use crate::lease::Lease;
 use crate::tokens::Tokens;
@@ -18,7 +19,7 @@ pub enum RestoreStep {
     /// Leases that later changes of this segment name.
     Leases(Vec<Lease>),
     /// In their order. They need not end with a revision.
-    Changes(Vec<KeyChange>),
+    Changes(Vec<(KeyChange, Attribution)>),
     SegmentEnd,
     /// Everything was read and is intact. Steps that end without this one must be discarded.
     Complete,

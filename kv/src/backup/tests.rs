@@ -2,6 +2,7 @@ use bytes::Bytes;
 
 use super::format::*;
 use super::*;
+use crate::attribution::Attribution;
 use crate::cluster_secret::ClusterSecrets;
 use crate::key::{Key, Versioned};
 use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
@@ -49,6 +50,7 @@ fn records() -> Vec<Record> {
                 version,
                 lease: (revision == 1).then(|| lease().terms.id),
             },
+            Attribution::default(),
         )
     };
     vec![record(b"\0", b"", 9), record(b"a", b"1", 3), record(b"ab", b"\xff\0", 4), record(b"\xff", b"z", 1)]
@@ -56,9 +58,19 @@ fn records() -> Vec<Record> {
 
 fn block(records: &[Record]) -> Vec<u8> {
     let mut out = Vec::new();
-    for (key, stored) in records {
+    for (key, stored, known) in records {
+        let mut attribution = Vec::new();
+        known.encode(&mut attribution);
         let Versioned { ref value, revision, created, version, lease } = *stored;
-        let item = ListItem { key: key.as_bytes(), value: Some(value), revision, created, version, lease };
+        let item = ListItem {
+            key: key.as_bytes(),
+            value: Some(value),
+            revision,
+            created,
+            version,
+            lease,
+            attribution: &attribution,
+        };
         encode_record(&item, &mut out);
     }
     out
@@ -77,7 +89,7 @@ fn backup_in(format: BackupFormat, header: &BackupHeader, records: &[Record]) ->
             out.extend(encoder.credentials(&frame));
         }
     }
-    if records.iter().any(|(_, found)| found.lease.is_some()) {
+    if records.iter().any(|(_, found, _)| found.lease.is_some()) {
         out.extend(encoder.leases(&[lease()]));
     }
     for part in records.chunks(2) {
@@ -147,8 +159,8 @@ fn the_format_does_not_change() {
 
 #[test]
 fn another_version_is_no_damage() {
-    let refused = BackupDecoder::default().take(&magic(4));
-    assert_eq!(refused, Err(DecodeError::UnknownFormat { found: 4, known: 3 }));
+    let refused = BackupDecoder::default().take(&magic(5));
+    assert_eq!(refused, Err(DecodeError::UnknownFormat { found: 5, known: 4 }));
 }
 
 #[test]
@@ -165,6 +177,16 @@ fn format_3_has_the_credentials() {
     assert!(bytes.windows(9).any(|frame| frame == b"C\0\0\0\x04\x01\x01r\0"));
     let (_, keys, summary) = decode(&bytes).expect("valid");
     assert_eq!((keys, summary.credentials.as_deref()), (records(), Some("0 tokens, 0 users, 1 role")));
+    detects_damage(bytes);
+}
+
+#[test]
+fn format_4_has_the_time_author_and_note_of_each_key() {
+    let mut records = records();
+    records[2].2 = Attribution::decode(&[130, 2, 1, 1, b'a', 1, 1, b'n']).expect("valid");
+    let bytes = backup_in(BackupFormat::V4, &header(), &records);
+    assert!(bytes.windows(14).any(|end| end == b"ab\xff\0\0\x08\x82\x02\x01\x01a\x01\x01n"));
+    assert_eq!(decode(&bytes).expect("valid").1, records);
     detects_damage(bytes);
 }
 

@@ -36,6 +36,8 @@ pub enum Credential {
     Monitor {
         role: String,
     },
+    /// A token that another one has replaced. This record follows that of the other token.
+    ReplacedToken(Token),
 }
 
 impl Credential {
@@ -50,7 +52,12 @@ impl Credential {
             let User { name, password, roles, .. } = User::clone(&user);
             Self::User { name, password, roles }
         });
-        roles.chain(users).chain(tokens.list().into_iter().map(|token| Self::Token(Token::clone(&token))))
+        let current = tokens.list().into_iter().map(|token| Self::Token(Token::clone(&token)));
+        let replaced = Vec::from_iter(tokens.replaced().cloned()).into_iter();
+        roles
+            .chain(users)
+            .chain(current)
+            .chain(replaced.map(|token| Self::ReplacedToken(Token::clone(&token))))
     }
 
     /// Adds the record to `tokens`. The roles of a user must have been added before.
@@ -77,14 +84,17 @@ impl Credential {
                 roles.into_iter().map(grant).try_for_each(change)
             }
             Self::Monitor { role } => change(UserChange::SetMonitor { role, is_granted: true }),
-            Self::Token(token) => {
-                token.check().map_err(|bad| bad.to_string())?;
-                match tokens.add(&token) {
-                    TokenOutcome::Created => Ok(()),
-                    outcome => Err(format!("the token {} cannot be added: {outcome:?}", token.name)),
-                }
-            }
+            Self::Token(token) => add_token(&token, |token| tokens.add(token)),
+            Self::ReplacedToken(token) => add_token(&token, |token| tokens.add_replaced(token)),
         }
+    }
+}
+
+fn add_token(token: &Token, add: impl FnOnce(&Token) -> TokenOutcome) -> Result<(), String> {
+    token.check().map_err(|bad| bad.to_string())?;
+    match add(token) {
+        TokenOutcome::Created => Ok(()),
+        outcome => Err(format!("the token {} cannot be added: {outcome:?}", token.name)),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all that is removed comes first, so no state between two log entries combines old rights with new ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::taken::{CredentialChange, TakenCredentials};
 use crate::access::{Grants, Token};
@@ -38,9 +38,17 @@ impl CredentialPlan {
         plan.remove_from_roles(source.users());
         plan.add_roles(source.users());
         plan.add_users(source.users());
+        let mut replaced = BTreeMap::<&str, Vec<&Token>>::new();
+        source.replaced().for_each(|token| replaced.entry(&token.name).or_default().push(token));
         for token in wanted.list() {
             if plan.result.find(&token.hash).is_none() {
                 plan.add(&token.name, CredentialChange::CreateToken(Token::clone(&token)));
+            }
+            // The token follows its successor directly, so that few states between two log entries lack it.
+            for old in replaced.remove(token.name.as_str()).unwrap_or_default() {
+                if plan.result.find(&token.hash).is_some() && plan.result.find(&old.hash).is_none() {
+                    plan.add(&old.name, CredentialChange::AddReplacedToken(old.clone()));
+                }
             }
         }
         plan

@@ -39,8 +39,12 @@ pub struct CredentialReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CredentialChange {
     CreateToken(Token),
-    RevokeToken { name: String },
+    RevokeToken {
+        name: String,
+    },
     Users(UserChange),
+    /// Adds a token that another one has replaced, and that may still be valid.
+    AddReplacedToken(Token),
 }
 
 impl CredentialChange {
@@ -48,6 +52,7 @@ impl CredentialChange {
     pub fn apply(&self, tokens: &mut Tokens) -> bool {
         match self {
             CredentialChange::CreateToken(token) => tokens.add(token) == TokenOutcome::Created,
+            CredentialChange::AddReplacedToken(token) => tokens.add_replaced(token) == TokenOutcome::Created,
             CredentialChange::RevokeToken { name } => tokens.revoke(name) == TokenOutcome::Revoked,
             CredentialChange::Users(change) => tokens.change_users(change) == UserOutcome::Done,
         }
@@ -55,7 +60,9 @@ impl CredentialChange {
 
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
-            CredentialChange::CreateToken(token) => token.payload_bytes(),
+            CredentialChange::CreateToken(token) | CredentialChange::AddReplacedToken(token) => {
+                token.payload_bytes()
+            }
             CredentialChange::RevokeToken { name } => name.len(),
             CredentialChange::Users(change) => change.payload_bytes(),
         }
@@ -66,7 +73,9 @@ impl TakenCredentials {
     /// Skips a change that a token which was created here meanwhile makes impossible. The next plan names it.
     pub fn apply(&mut self, changes: &[CredentialChange], tokens: &mut Tokens) {
         for change in changes {
-            if let (true, CredentialChange::CreateToken(token)) = (change.apply(tokens), change) {
+            if let (true, CredentialChange::CreateToken(token) | CredentialChange::AddReplacedToken(token)) =
+                (change.apply(tokens), change)
+            {
                 self.tokens.insert(token.hash);
             }
         }

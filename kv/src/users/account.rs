@@ -1,12 +1,12 @@
 //! A user, and what the permissions of its roles allow together.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 
+use super::password_hash::PasswordHash;
 use super::role::{cover, Permission, Rights, Role};
 use crate::key::Key;
 use crate::key_set::{KeyBounds, KeySet};
@@ -16,17 +16,6 @@ use crate::sha256::Sha256;
 
 /// The name of the role that allows everything, even if it was never added. By etcd's convention, a user of this name has it.
 pub const ROOT: &str = "root";
-
-/// A password hash in the text form of bcrypt, with cost and salt.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PasswordHash(pub String);
-
-/// The output never shows the hash, with which passwords could be guessed.
-impl fmt::Debug for PasswordHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PasswordHash")
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
@@ -41,7 +30,7 @@ pub struct User {
 impl User {
     /// Returns a stamp that changes each time a password is set, because of the salt. It reveals nothing without the salt.
     pub fn password_stamp(&self) -> Option<String> {
-        self.password.as_ref().map(|hash| digest(&hash.0))
+        self.password.as_ref().map(|hash| digest(hash.bcrypt()))
     }
 
     /// Log entries and backups need an owner in the form of a node name. Other names are replaced by their hash.
@@ -109,12 +98,12 @@ impl Account {
             .map(Permission::bounds)
     }
 
-    pub(crate) fn readable(&self) -> KeyUnion {
-        let mut readable = KeyUnion::default();
-        for permission in self.permissions(Rights::Read) {
-            readable.add(&KeySet::Range(permission.bounds()));
+    pub(crate) fn granted(&self, rights: Rights) -> KeyUnion {
+        let mut granted = KeyUnion::default();
+        for permission in self.permissions(rights) {
+            granted.add(&KeySet::Range(permission.bounds()));
         }
-        readable
+        granted
     }
 
     fn permissions(&self, wanted: Rights) -> impl Iterator<Item = &Permission> {

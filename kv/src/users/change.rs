@@ -3,7 +3,8 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::account::{PasswordHash, ROOT};
+use super::account::ROOT;
+use super::password_hash::PasswordHash;
 use super::role::Permission;
 use super::session_key::SessionKey;
 use crate::bad_input::BadInput;
@@ -61,6 +62,11 @@ pub enum UserChange {
         role: String,
         is_granted: bool,
     },
+    /// Ends one session of a user. This needs the cluster version [`SESSION_IDS`](crate::version::SESSION_IDS).
+    EndSession {
+        name: String,
+        id: u64,
+    },
 }
 
 /// All but `Done` mean that nothing was changed.
@@ -101,6 +107,7 @@ impl UserChange {
             UserChange::AddUser { name, .. }
             | UserChange::DeleteUser { name }
             | UserChange::SetPassword { name, .. }
+            | UserChange::EndSession { name, .. }
             | UserChange::AddRole { name }
             | UserChange::DeleteRole { name }
             | UserChange::SetMonitor { role: name, .. }

@@ -5,13 +5,15 @@
 
 mod account;
 mod change;
+mod password_hash;
 mod role;
 mod session_key;
 mod table;
 
 pub(crate) use account::HASHED_OWNER;
-pub use account::{Account, PasswordHash, User, ROOT};
+pub use account::{Account, User, ROOT};
 pub use change::{UserChange, UserOutcome, USER_NAME_BYTES_MAX};
+pub use password_hash::PasswordHash;
 pub use role::{Permission, Rights, Role};
 pub use session_key::SessionKey;
 pub use table::{Users, ROLES_MAX, ROLE_BYTES_MAX, ROLE_PERMISSIONS_MAX, USERS_MAX, USER_ROLES_MAX};

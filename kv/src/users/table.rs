@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::account::{Account, PasswordHash, User, ROOT};
+use super::account::{Account, User, ROOT};
 use super::change::{UserChange, UserOutcome};
+use super::password_hash::PasswordHash;
 use super::role::{Permission, Role};
 use super::session_key::SessionKey;
 
@@ -130,6 +131,7 @@ impl Users {
                 self.users.remove(name).map(|_| true).ok_or(UserOutcome::UserNotFound)
             }
             UserChange::SetPassword { name, password } => self.set_password(name, password),
+            UserChange::EndSession { name, id } => self.end_session(name, *id),
             UserChange::GrantRole { user, role } => self.grant_role(user, role),
             UserChange::RevokeRole { user, role } => self.revoke_role(user, role),
             UserChange::AddRole { name } => self.add_role(name),
@@ -164,6 +166,15 @@ impl Users {
         let user = Arc::make_mut(self.users.get_mut(name).ok_or(UserOutcome::UserNotFound)?);
         (user.password, user.narrowed_at) = (password.clone(), self.revision + 1);
         Ok(true)
+    }
+
+    /// Leaves the revision as it is, because a sign-out must not outdate the JWTs of others.
+    fn end_session(&mut self, name: &str, id: u64) -> Changed {
+        let user = Arc::make_mut(self.users.get_mut(name).ok_or(UserOutcome::UserNotFound)?);
+        if let Some(password) = &mut user.password {
+            password.end_session(id);
+        }
+        Ok(false)
     }
 
     fn grant_role(&mut self, user: &str, role: &str) -> Changed {

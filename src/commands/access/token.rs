@@ -12,7 +12,7 @@ use vaultdb_kv::{unix_ms, Grants};
 
 use crate::commands::access::certificate_files;
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{print, to_json, Output};
+use crate::commands::output::{print, show_duration, to_json, Output};
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, locate};
 use crate::security::admin_credential;
@@ -90,6 +90,12 @@ struct CreateArgs {
     /// How long the token is valid, such as 30d [default: unlimited; with --join 24h]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
+    /// Take the name of an existing token, with its leases and locks, and with its grants unless others are given
+    #[arg(long, requires = "name")]
+    replace: bool,
+    /// With --replace: how long the old token stays valid; 0s ends it at once [default: 1h]
+    #[arg(long, value_name = "DURATION", requires = "replace")]
+    overlap: Option<String>,
     /// Also write ca.pem, cert.pem and key.pem into this directory: a client certificate that stands for the token
     #[arg(long, value_name = "DIR", conflicts_with = "join")]
     certificate: Option<PathBuf>,
@@ -121,6 +127,8 @@ impl CreateArgs {
             write_all,
             literal,
             ttl: self.ttl.clone(),
+            replace: self.replace,
+            overlap: self.overlap.clone(),
         })
     }
 }
@@ -183,6 +191,10 @@ async fn create_with_certificate(
     let Err(reason) = certificate_files::write(dir, &certified.certificate) else {
         return Ok(certified.created);
     };
+    // A revocation would also end the old token, which is still in use.
+    if token.replace {
+        return Err(Failure::Other(format!("{reason}. Replace the token again before the old one ends")));
+    }
     Err(Failure::Other(match cluster.revoke_token(&token.name).await {
         Ok(()) => format!("{reason}. The new token was revoked"),
         Err(_) => format!("{reason}. Run `vaultdb token revoke {}` before you try again", token.name),
@@ -212,7 +224,13 @@ fn describe(token: &TokenInfo, now_ms: u64) -> String {
         Some(seconds @ 1..3_600) => format!("expires in {} min", seconds.div_ceil(60)),
         Some(seconds) => format!("expires in {} h", seconds / 3_600),
     };
-    format!("{}: {}; {expiry}\n", token.name, grants.join(", "))
+    let overlap = token.overlap_until_ms.map(|until_ms| {
+        format!(
+            "; the token that it has replaced is valid for {}",
+            show_duration(until_ms.saturating_sub(now_ms))
+        )
+    });
+    format!("{}: {}; {expiry}{}\n", token.name, grants.join(", "), overlap.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -238,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_line_for_each_token() {
-        let token = |grants, expires_ms| TokenInfo { name: "t".into(), grants, expires_ms };
+        let token =
+            |grants, expires_ms| TokenInfo { name: "t".into(), grants, expires_ms, overlap_until_ms: None };
         let reader = Grants { read: vec!["a/".into()], operator: true, ..Grants::default() };
         assert_eq!(describe(&token(reader, None), 0), "t: read \"a/\", operator; never expires\n");
         let lines = [999, 61_000, 86_400_000].map(|ms| describe(&token(Grants::default(), Some(ms)), 0));

@@ -38,7 +38,7 @@ enum Action {
         #[arg(long)]
         yes: bool,
     },
-    /// Changes the password of a user, which ends its sessions.
+    /// Changes the password of a user, which ends its sessions; with --user, anybody can change their own.
     Passwd(NewPassword),
     /// Gives a role to a user; the role root allows everything.
     Grant { name: String, role: String },

@@ -172,7 +172,9 @@ impl SaveArgs {
         }
         let level = consistency.map_or(String::new(), |level| format!("&consistency={level}"));
         let node_timeout = timeout - RESPONSE_MARGIN_MAX.min(timeout / 4);
-        let path = format!("/v1/snapshot?timeout={}ms{level}", node_timeout.as_millis().max(1));
+        // The request names format 2 for a backup without credentials, and that format alone would also lack the authors.
+        let authors = if self.without_credentials { "&authors=true" } else { "" };
+        let path = format!("/v1/snapshot?timeout={}ms{level}{authors}", node_timeout.as_millis().max(1));
         let from = endpoints("flag --from", from.as_deref(), env, &credentials)?;
         let targets =
             from.into_iter().map(|address| Target { is_tls, address, path: path.clone() }).collect();

@@ -7,10 +7,11 @@ use vaultdb_client::{ChangedKey, Cluster, LogEntry, Moment};
 use vaultdb_kv::Revision;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::data::key_history::show_revision;
+use crate::commands::data::key_history::{show_note, show_revision};
 use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::output::{print_part, remark, show_key, to_json, Output};
 use crate::commands::prefix::PrefixArgs;
+use crate::commands::saved::{LogFilter, TrailArgs};
 use crate::failure::Failure;
 
 const REVISIONS_DEFAULT: usize = 20;
@@ -33,32 +34,39 @@ pub struct LogArgs {
     #[arg(long, value_name = "N")]
     limit: Option<NonZeroUsize>,
     #[command(flatten)]
+    trail: TrailArgs,
+    #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
 impl LogArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let mut log = cluster
-            .log(self.prefix.or_all()?)
-            .by(self.by.as_deref().unwrap_or_default())
-            .before(self.before.unwrap_or(Revision::MAX));
+        let (prefix, before) = (self.prefix.or_all()?, self.before.unwrap_or(Revision::MAX));
+        let by = self.by.as_deref().filter(|by| !by.is_empty());
+        let default = if self.since.is_some() { usize::MAX } else { REVISIONS_DEFAULT };
+        let mut left = self.limit.map_or(default, NonZeroUsize::get);
+        // This returns whether more entries are wanted.
+        let mut show = |entry: &LogEntry| {
+            if left == 0 {
+                remark(&format!("for older changes, add --before {}", entry.revision + 1));
+                return Ok(false);
+            }
+            left -= 1;
+            print_part(match self.cluster.output {
+                Output::Text => describe(entry),
+                Output::Json => to_json(entry) + "\n",
+            })
+        };
+        if let Some(source) = &self.trail.from {
+            return self.trail.log(source, LogFilter { prefix, by, since: self.since, before }, show).await;
+        }
+        let mut log = cluster.log(prefix).by(by.unwrap_or_default()).before(before);
         if let Some(since) = self.since {
             log = log.since(since);
         }
-        let default = if self.since.is_some() { usize::MAX } else { REVISIONS_DEFAULT };
-        let mut left = self.limit.map_or(default, NonZeroUsize::get);
         while let Some(page) = log.next_page().await? {
             for entry in &page.entries {
-                if left == 0 {
-                    remark(&format!("for older changes, add --before {}", entry.revision + 1));
-                    return Ok(());
-                }
-                left -= 1;
-                let text = match self.cluster.output {
-                    Output::Text => describe(entry),
-                    Output::Json => to_json(entry) + "\n",
-                };
-                if !print_part(text)? {
+                if !show(entry)? {
                     return Ok(());
                 }
             }
@@ -70,11 +78,12 @@ impl LogArgs {
     }
 }
 
-fn describe(LogEntry { revision, time_ms, author, keys, count }: &LogEntry) -> String {
+fn describe(LogEntry { revision, time_ms, author, note, keys, count }: &LogEntry) -> String {
     let head = show_revision(*revision, *time_ms, author.as_deref());
     let line = |ChangedKey { key, deleted }: &ChangedKey| {
         format!("{head}  {} {}\n", if *deleted { "delete" } else { "set" }, show_key(key))
     };
     let more = count.saturating_sub(keys.len() as u64);
-    keys.iter().map(line).chain((more > 0).then(|| format!("{head}  and {more} more\n"))).collect()
+    let more = (more > 0).then(|| format!("{head}  and {more} more\n"));
+    keys.iter().map(line).chain(more).chain([show_note(note.as_deref())]).collect()
 }

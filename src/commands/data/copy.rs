@@ -9,6 +9,7 @@ use vaultdb_kv::Key;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
+use crate::commands::note::NoteArgs;
 use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
 use crate::commands::prefix::{doubt_changed_prefix, root_warning, warn_and_ask};
 use crate::commands::progress;
@@ -42,6 +43,8 @@ pub struct CopyArgs {
     /// Go on although the names look like a mistake
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    pub note: NoteArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }

@@ -39,6 +39,16 @@ pub fn show_change(KeyDiff { key, before, after }: &KeyDiff, wants_lines: bool) 
     }
 }
 
+/// Like [`show_change`], without any value.
+pub fn show_changed_name(KeyDiff { key, before, after }: &KeyDiff) -> String {
+    let (sign, color) = match (before, after) {
+        (None, _) => ('+', AnsiColor::Green),
+        (_, None) => ('-', AnsiColor::Red),
+        _ => ('~', AnsiColor::Yellow),
+    };
+    paint(color.on_default(), &format!("{sign} {}", show_key(key))) + "\n"
+}
+
 pub fn show_value(value: &[u8]) -> String {
     match value.len() {
         ..=SHOWN_BYTES_MAX => show_key(value),

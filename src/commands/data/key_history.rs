@@ -12,6 +12,8 @@ use crate::commands::data::keys::key_parser;
 use crate::commands::output::{
     is_terminal, print, print_painted, print_part, remark, show_key, show_time, to_json, Output,
 };
+use crate::commands::saved::TrailArgs;
+use crate::escape::escape_line;
 use crate::failure::Failure;
 
 /// What a node gives in one answer.
@@ -34,6 +36,8 @@ pub struct HistoryArgs {
     /// Show who wrote each version, also in a pipe
     #[arg(long)]
     authors: bool,
+    #[command(flatten)]
+    trail: TrailArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -82,19 +86,20 @@ impl HistoryArgs {
 
     fn describe(
         &self,
-        KeyVersion { revision, time_ms, state, author }: &KeyVersion,
+        KeyVersion { revision, time_ms, state, author, note }: &KeyVersion,
         previous: Option<&KeyVersion>,
     ) -> String {
         // Scripts read the columns by their positions.
         let head =
             show_revision(*revision, *time_ms, author.as_deref().filter(|_| self.authors || is_terminal()));
+        let note = show_note(note.as_deref());
         match state {
-            None => format!("{head}  delete\n"),
+            None => format!("{head}  delete\n{note}"),
             Some(state) if self.lines => {
                 let old = previous.and_then(|previous| Some(&previous.state.as_ref()?.value[..]));
-                format!("{head}  set\n{}", show_lines(old, &state.value))
+                format!("{head}  set\n{note}{}", show_lines(old, &state.value))
             }
-            Some(state) => format!("{head}  set {}\n", show_value(&state.value)),
+            Some(state) => format!("{head}  set {}\n{note}", show_value(&state.value)),
         }
     }
 }
@@ -103,6 +108,11 @@ impl HistoryArgs {
 pub fn show_revision(revision: Revision, time_ms: Option<u64>, author: Option<&str>) -> String {
     let author = author.map(|author| format!("  [{}]", show_key(author.as_bytes()))).unwrap_or_default();
     format!("{revision}  {}{author}", time_ms.map_or("time unknown".to_owned(), show_time))
+}
+
+/// Returns the line with a note, if there is one. It is indented, so that scripts can tell it from a change.
+pub fn show_note(note: Option<&str>) -> String {
+    note.map(|note| format!("    note: {}\n", escape_line(note))).unwrap_or_default()
 }
 
 /// Reads page by page, and one version beyond the limit: what the last one has replaced.
@@ -116,8 +126,14 @@ struct Versions<'a> {
 
 impl<'a> Versions<'a> {
     async fn begin(cluster: &'a Cluster, args: &'a HistoryArgs) -> Result<Self, Failure> {
-        let page_versions = args.limit.get().saturating_add(1).min(PAGE_VERSIONS_MAX);
-        let page = cluster.history(args.key.as_bytes(), args.before, page_versions).await?;
+        let wanted = args.limit.get().saturating_add(1);
+        let page_versions = wanted.min(PAGE_VERSIONS_MAX);
+        let page = match &args.trail.from {
+            Some(source) => {
+                args.trail.history(source, &args.key, args.before.unwrap_or(Revision::MAX), wanted).await?
+            }
+            None => cluster.history(args.key.as_bytes(), args.before, page_versions).await?,
+        };
         Ok(Self { cluster, key: &args.key, page_versions, page, last: None })
     }
 

@@ -17,6 +17,7 @@ use vaultdb_kv::{Key, KeyBounds, LeaseId, Revision};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::batched_delete::{delete_in_batches, lacks_space};
 use crate::commands::data::listing::print_listing;
+use crate::commands::note::NoteArgs;
 use crate::commands::output::{
     count_keys, for_stdout, is_terminal, print, remark, shell_word, show_key, to_json, Output,
 };
@@ -67,6 +68,8 @@ pub struct PutArgs {
     #[arg(long, value_name = "ID", conflicts_with = "ttl")]
     lease: Option<LeaseId>,
     #[command(flatten)]
+    pub note: NoteArgs,
+    #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
@@ -92,6 +95,8 @@ pub struct DelArgs {
     #[arg(long, value_name = "N")]
     if_revision: Option<Revision>,
     #[command(flatten)]
+    pub note: NoteArgs,
+    #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
@@ -106,6 +111,8 @@ pub struct IncrArgs {
     /// If the counter is new, delete it after this time
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
+    #[command(flatten)]
+    pub note: NoteArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }

@@ -3,6 +3,7 @@
 pub mod batched_delete;
 pub mod change_log;
 pub mod copy;
+pub mod diff_output;
 pub mod du;
 pub mod grep;
 pub mod history;

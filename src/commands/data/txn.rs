@@ -10,6 +10,7 @@ use vaultdb_kv::text::to_utf8;
 
 use crate::advice::with_advice;
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::note::NoteArgs;
 use crate::commands::output::{print, remark, to_json};
 use crate::escape::escape_line;
 use crate::failure::Failure;
@@ -28,6 +29,8 @@ pub struct TxnArgs {
     /// The transaction as JSON; - reads it from standard input
     #[arg(default_value = "-")]
     file: PathBuf,
+    #[command(flatten)]
+    pub note: NoteArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }

@@ -15,9 +15,11 @@ use vaultdb_kv::{unix_ms, Key, KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::cluster::config::{archive_location, ArchiveLocation};
+use crate::commands::data::diff_output::DiffStyle;
 use crate::commands::data::history::{print_choices, print_diff};
 use crate::commands::data::keys::key_parser;
 use crate::commands::moment::{check_clocks, parse_moment, MOMENT_HELP};
+use crate::commands::note::NoteArgs;
 use crate::commands::output::{
     can_ask, confirm_unless, count_keys, is_terminal, print, remark, shell_word, Output,
 };
@@ -57,9 +59,13 @@ pub struct UndoArgs {
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    style: DiffStyle,
     /// Do not ask, and go on although the prefix or the source looks like a mistake
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    pub note: NoteArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -245,7 +251,7 @@ impl UndoArgs {
         times: Times,
     ) -> Result<(), Failure> {
         let is_shown = |change: &KeyDiff| Ok(!is_skipped(change, self.skip_leased)?);
-        let count = print_diff(plan, back, times, self.cluster.output, false, is_shown).await?;
+        let count = print_diff(plan, back, times, self.cluster.output, self.style, is_shown).await?;
         confirm_unless(self.dry_run || count == 0, "make these changes")
     }
 
@@ -358,16 +364,13 @@ impl UndoArgs {
     fn key_flags(&self) -> Result<String, Failure> {
         let keys = match &self.key {
             Some(key) => format!("--key={}", shell_word(key.as_bytes())),
-            None => match self.prefix.get()? {
-                [] => "--all".to_owned(),
-                prefix => format!("--prefix={}", shell_word(prefix)),
-            },
+            None => prefix_flag(self.prefix.get()?),
         };
         Ok(keys + if self.skip_leased { " --skip-leased" } else { "" })
     }
 
-    fn command(&self, Revisions { from, to }: Revisions) -> Result<String, Failure> {
-        Ok(format!("vaultdb undo {} --from {from} --to {to}", self.key_flags()?))
+    fn command(&self, back: Revisions) -> Result<String, Failure> {
+        Ok(undo_command(&self.key_flags()?, back))
     }
 
     /// The command that repeats this undo with the same two states.
@@ -391,6 +394,18 @@ impl UndoArgs {
         let switch = if *backup_machine_credentials { " --backup-machine-credentials" } else { "" };
         Ok(format!("vaultdb undo {}{}{switch}", self.key_flags()?, String::from_iter(words)))
     }
+}
+
+/// Returns the flag that chooses the keys with a prefix, which may be empty.
+pub fn prefix_flag(prefix: &[u8]) -> String {
+    match prefix {
+        [] => "--all".to_owned(),
+        _ => format!("--prefix={}", shell_word(prefix)),
+    }
+}
+
+pub fn undo_command(key_flags: &str, Revisions { from, to }: Revisions) -> String {
+    format!("vaultdb undo {key_flags} --from {from} --to {to}")
 }
 
 /// The node would find a key with a lease only after it has undone others.

@@ -97,6 +97,10 @@ impl ExportArgs {
             for mut item in items {
                 let key = item.key.clone();
                 item.key = key.slice(stripped_bytes.min(key.len())..);
+                // Consul keeps an empty key for the folder itself, which would have no name.
+                if item.key.is_empty() && item.value.as_ref().is_some_and(|value| value.is_empty()) {
+                    continue;
+                }
                 writer
                     .add(&item)
                     .map_err(|reason| Failure::Other(format!("key {}: {reason}", show_key(&key))))?;

@@ -12,17 +12,18 @@ use serde_json::json;
 use tempfile::spooled_tempfile;
 use vaultdb_client::Cluster;
 
-use super::dry_run::DryRun;
+use super::deploy::{DeployArgs, ReadAs};
+use super::directory;
 use super::flags::{prefix_parser, Format, FormatArgs};
 use super::from_etcd::EtcdArgs;
 use super::record::{BadLine, Record};
 use super::records::Records;
 use super::spool::{Spooling, IN_MEMORY_BYTES_MAX};
-use super::update::Update;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
+use super::wanted::Collector;
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{count_keys, remark, shell_word, show_key};
-use crate::commands::prefix::{doubt_changed_prefix, warn_and_ask};
+use crate::commands::note::NoteArgs;
+use crate::commands::output::{count_keys, remark};
 use crate::commands::progress;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, locate, take_stdin};
@@ -31,37 +32,28 @@ const AFTER_HELP: &str = "\
 Existing keys are overwritten. If a key appears twice, the last value wins. An import is not atomic.
 Keys with a lease are skipped.
 
+In a directory, each file is one key. With --flatten, shop/db.yaml gives keys under shop/db/.
+
 If the input is incomplete or a line is ambiguous, nothing is written, and the error names the flag
 that resolves it. If an import is interrupted, run it again.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct ImportArgs {
-    /// NDJSON, CSV, TSV, JSON, .env, .properties, a ConfigMap, or the JSON of Consul, etcd or Vault; - is standard input
+    /// NDJSON, CSV, TSV, JSON, .env, .properties, a ConfigMap, or the JSON of Consul, etcd or Vault; a directory; or - for standard input
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Put this before every key, such as app/
     #[arg(long, value_name = "PREFIX", value_parser = prefix_parser())]
     add_prefix: Option<OsString>,
-    /// Write only the keys whose values differ; up to 128 changes are one atomic write
-    #[arg(long, conflicts_with = "from_etcd")]
-    changed: bool,
-    /// Like --changed, and delete the keys with this prefix that the input lacks [default: that of --add-prefix]
-    #[arg(long, value_name = "PREFIX", require_equals = true, conflicts_with_all = ["from_etcd", "partial"])]
-    prune: Option<Option<OsString>>,
-    /// With --prune: delete all keys of the cluster that the input lacks
-    #[arg(long, requires = "prune", conflicts_with = "add_prefix")]
-    all: bool,
-    /// With --prune: go on although the prefix or the input looks like a mistake
-    #[arg(long, requires = "prune")]
-    yes: bool,
-    /// Show the format and mark each change with +, ~ or -; write nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    deploy: DeployArgs,
     #[command(flatten)]
     format: FormatArgs,
     #[command(flatten)]
     etcd: EtcdArgs,
+    #[command(flatten)]
+    pub note: NoteArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -81,80 +73,41 @@ impl ImportArgs {
         self.file = locate(&self.file).map_err(|error| self.failure(error))?;
         let file = File::open(&self.file).map_err(|error| self.failure(error))?;
         match file.metadata().map_err(|error| self.failure(error))? {
-            metadata if metadata.is_file() && !self.dry_run && !self.is_update() => {
+            metadata if metadata.is_file() && !self.deploy.is_wanted() => {
                 self.import_file(cluster, file).await
             }
-            metadata if metadata.is_dir() => Err(self.failure("it is a directory: give one file")),
+            metadata if metadata.is_dir() => self.deploy_directory(cluster).await,
             _ => self.read_once(cluster, file).await,
         }
     }
 
     async fn read_once(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
-        if self.is_update() {
-            self.update(cluster, input).await
-        } else if self.dry_run {
-            self.compare(cluster, input).await
-        } else {
-            self.import_pipe(cluster, input).await
+        match self.deploy.is_wanted() {
+            true => self.deploy_file(cluster, input).await,
+            false => self.import_pipe(cluster, input).await,
         }
     }
 
-    fn is_update(&self) -> bool {
-        self.changed || self.prune.is_some()
-    }
-
-    async fn update(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
-        let pruned_prefix = self.pruned_prefix()?;
-        let (mut records, mut leased) = (self.records(input)?, 0);
-        let mut update =
-            Update::read(without_leased(&mut records, &mut leased)).map_err(|error| self.refusal(error))?;
-        remark_on(&records, leased);
-        if let Some(prefix) = pruned_prefix {
-            update.find_pruned(cluster, prefix).await?;
-        }
-        let (format, output) = (records.format(), self.cluster.output);
-        if self.dry_run {
-            return update.dry_run(cluster).await?.print(format, leased, output);
-        }
-        if let Some(prefix) = pruned_prefix {
-            let odd_prefix =
-                doubt_changed_prefix(&[cluster], prefix).await?.or_else(|| missing_slash(prefix));
-            warn_and_ask(odd_prefix.into_iter().chain(update.doubt_of_input(self.added_prefix())), self.yes)?;
-        }
-        let equal = update.drop_equal(cluster).await?;
-        update.write(cluster).await?;
-        let (imported, deleted) = (update.records.len() as u64, update.pruned.len());
-        output.print(&format!("imported {}, deleted {deleted}, left {equal} equal, read as {format}", count_keys(imported)),
-  &json!({ "imported": imported, "deleted": deleted, "equal": equal, "skipped": leased, "format": format }))
-    }
-
-    fn pruned_prefix(&self) -> Result<Option<&[u8]>, Failure> {
-        let Some(given) = &self.prune else { return Ok(None) };
-        let prefix = given.as_ref().map_or(self.added_prefix(), |prefix| prefix.as_bytes());
-        match (prefix.is_empty(), self.all) {
-            (true, false) => Err(Failure::usage(
-                "--prune needs a prefix: give --add-prefix app/ or --prune=app/, or --all for all keys",
-            )),
-            (false, true) => Err(Failure::usage("give --prune a prefix or --all, not both")),
-            _ => Ok(Some(prefix)),
-        }
-    }
-
-    async fn compare(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
+    async fn deploy_file(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
+        let deploy = self.deploy.check(self.added_prefix(), self.cluster.output)?;
+        let mut collector = Collector::new(self.added_prefix());
         let mut records = self.records(input)?;
-        let (progress, mut dry_run, mut leased) = (progress::of_keys("comparing"), DryRun::default(), 0);
-        loop {
-            let chunk =
-                read_chunk(without_leased(&mut records, &mut leased)).map_err(|error| self.refusal(error))?;
-            if chunk.is_empty() {
-                break;
-            }
-            dry_run.compare(cluster, &chunk).await?;
-            progress.inc(chunk.len() as u64);
+        for record in &mut records {
+            collector.add(record.map_err(|error| self.refusal(error))?)?;
         }
-        drop(progress);
-        remark_on(&records, leased);
-        dry_run.print(records.format(), leased, self.cluster.output)
+        let wanted = collector.finish()?;
+        remark_on(&records, wanted.leased);
+        let read_as = ReadAs::File(records.format());
+        drop(records);
+        deploy.run(cluster, wanted, read_as).await
+    }
+
+    async fn deploy_directory(&self, cluster: &Cluster) -> Result<(), Failure> {
+        let deploy = self.deploy.check(self.added_prefix(), self.cluster.output)?;
+        let mut collector = Collector::new(self.added_prefix());
+        let files =
+            directory::read(&self.file, self.added_prefix(), &self.format, |record| collector.add(record))?;
+        deploy.run(cluster, collector.finish()?, ReadAs::Directory { files }).await
     }
 
     async fn import_pipe(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
@@ -240,17 +193,6 @@ impl ImportArgs {
             false => Failure::Other(format!("{}: {error}", self.file.display())),
         }
     }
-}
-
-/// As `--add-prefix`, `app` replaces `app/color` with `appcolor`, even where there is no neighbor.
-fn missing_slash(prefix: &[u8]) -> Option<String> {
-    prefix.last().is_some_and(|last| !last.is_ascii_punctuation()).then(|| {
-        let folder = shell_word(&[prefix, b"/"].concat());
-        format!(
-            "--prune covers all keys that begin with {}, and not only the folder {folder}",
-            show_key(prefix)
-        )
-    })
 }
 
 fn without_leased<'a>(

@@ -138,6 +138,18 @@ pub struct FormatArgs {
 }
 
 impl FormatArgs {
+    /// Returns whether any flag is given that fits only one file, and not all files of a directory.
+    pub fn names_a_format(&self) -> bool {
+        let of_csv = self.delimiter.is_some()
+            || self.header
+            || self.no_header
+            || self.comments.is_some()
+            || self.spaces.is_some();
+        let of_records = self.has_columns() || self.ignore_ttl || self.nested_as_text || self.with_names;
+        // The files that are stored as they are would not be converted.
+        self.format.is_some() || self.encoding.is_some() || self.skip_lines > 0 || of_csv || of_records
+    }
+
     pub fn has_columns(&self) -> bool {
         self.key_column.is_some() || self.value_column.is_some()
     }

@@ -7,19 +7,21 @@
 //! 2. `command` checks the whole input first, then reads it again in chunks. For that, `spool` copies a pipe.
 //! 3. `upload` writes a chunk. The next one begins when it is complete, so the last value of a key wins.
 //!
-//! With `--changed` or `--prune`, `update` holds the whole input instead, and writes the `difference` from the cluster.
+//! With `--dry-run`, `--changed`, `--prune` or a `directory`, `wanted` sorts the whole input for `deploy` instead. `plan` compares it with the
+//! cluster, and `apply` writes the difference.
 //! `error_response` keeps a failed download from pruning a folder.
 //! With `--from-etcd`, `from_etcd` reads the chunks from a running etcd instead.
 
+mod apply;
 mod command;
 pub mod completeness;
 pub mod csv;
 mod decode;
-mod difference;
+mod deploy;
+mod directory;
 mod docker;
 #[cfg(test)]
 mod doubt_tests;
-mod dry_run;
 pub mod env;
 mod error_response;
 mod expiry;
@@ -30,6 +32,7 @@ mod from_etcd;
 mod json;
 mod kubernetes;
 mod lines;
+mod plan;
 #[cfg(test)]
 mod program_tests;
 mod properties;
@@ -41,8 +44,8 @@ mod spool;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod update;
 mod upload;
+mod wanted;
 
 pub use command::ImportArgs;
 pub use tree::{from_yaml, Content, Node};

@@ -20,14 +20,14 @@ const BURST_BYTES_MAX: usize = 16 << 20;
 #[derive(Clone, Copy)]
 pub enum Watched<'a> {
     Key(&'a [u8]),
-    Prefix(&'a [u8]),
+    Prefixes(&'a [&'a [u8]]),
 }
 
 impl Watched<'_> {
     pub async fn begin(self, cluster: &Cluster, options: WatchOptions) -> Result<Watch, RequestError> {
         match self {
             Self::Key(key) => cluster.watch_key(key, options).await,
-            Self::Prefix(prefix) => cluster.watch(prefix, options).await,
+            Self::Prefixes(prefixes) => cluster.watch_prefixes(prefixes, options).await,
         }
     }
 }

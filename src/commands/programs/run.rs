@@ -1,4 +1,4 @@
-//! `vaultdb run PREFIX -- COMMAND`: starts a program with the keys as its variables.
+//! `vaultdb run PREFIX... -- COMMAND`: starts a program with the keys as its variables.
 //!
 //! Invariants: the program starts only with all keys of one revision, and two runs never overlap. Neither an outage of
 //! the cluster nor keys that it could not start with stop the program.
@@ -14,7 +14,7 @@ use vaultdb_kv::units::parse_duration;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{remark, show_key};
-use crate::commands::prefix::{neighbors_warning, warn_and_ask, PrefixOrAll};
+use crate::commands::prefix::{neighbors_warning, warn_and_ask, FurtherPrefixes, PrefixOrAll};
 use crate::commands::programs::bursts::{Bursts, Watched};
 use crate::commands::programs::outage::RetryPolicy;
 use crate::commands::programs::stopping::{Policy, Stop};
@@ -27,22 +27,24 @@ const ENVIRONMENT_BYTES_MAX: usize = 1 << 20;
 const VARIABLE_OVERHEAD_BYTES: usize = 10;
 /// A listing begins again if its node restarts and its revision is compacted between two pages.
 const LISTINGS_MAX: usize = 100;
-const TOO_LARGE: &str =
-    "the keys with this prefix have more than 1 MiB, which is too much for environment variables";
+const TOO_LARGE: &str = "the keys have more than 1 MiB, which is too much for environment variables";
 
 const AFTER_HELP: &str = "\
 A name is the key without the prefix, with _ for each character other than a letter or a digit.
-The command is not started if there is no key, or if a key cannot become a variable.
+With several prefixes, a later one overrides an earlier one.
+The command is not started if a prefix has no key, or if a key cannot become a variable.
 It waits out any outage of the cluster, unless --timeout is given. The exit code is that of the command.
 
 Example:
-  vaultdb run shop/ --upcase --restart -- ./server";
+  vaultdb run common/ shop/ --upcase --restart -- ./server";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct RunArgs {
     #[command(flatten)]
     prefix: PrefixOrAll,
+    #[command(flatten)]
+    further: FurtherPrefixes,
     /// Stop the command and start it again when the environment variables change
     #[arg(long)]
     restart: bool,
@@ -73,31 +75,31 @@ struct Start {
 
 impl RunArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let prefix = self.prefix.get()?;
+        let prefixes = &self.further.after(self.prefix.get()?)?;
         if self.restart {
-            return self.supervise(cluster, prefix).await;
+            return self.supervise(cluster, prefixes).await;
         }
-        let Start { variables, .. } = self.read_first(cluster, prefix).await?;
+        let Start { variables, .. } = self.read_first(cluster, prefixes).await?;
         // The program takes the place of this process, and so gets its terminal and its signals.
         let error = to_command(&self.command).envs(environment(&variables)).exec();
         Err(not_started(&self.command[0], &error))
     }
 
-    async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
+    async fn supervise(&self, cluster: &Cluster, prefixes: &[&[u8]]) -> Result<(), Failure> {
         // A program must not keep running on keys that it may no longer read.
         let retry_policy = self.cluster.retry_policy().limiting_wait_for_credentials();
         let splay = self.splay.unwrap_or_default();
         // The watch begins before the read, so no change falls between them.
         let mut bursts =
-            Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), retry_policy, splay)
+            Bursts::begin(cluster, Watched::Prefixes(prefixes), WatchOptions::default(), retry_policy, splay)
                 .await?;
-        let mut start = self.read_first(cluster, prefix).await?;
+        let mut start = self.read_first(cluster, prefixes).await?;
         let mut supervisor = Supervisor::new(Policy::Job { grace: self.grace })?;
         loop {
             let program =
                 supervisor.start_run(to_command(&self.command).envs(environment(&start.variables)), None)?;
             let change =
-                async { (Stop::Graceful, self.read_changed(cluster, prefix, &mut bursts, &start).await) };
+                async { (Stop::Graceful, self.read_changed(cluster, prefixes, &mut bursts, &start).await) };
             start.variables = match program.supervise(change).await {
                 Outcome::Exited(code) => return exit_with(code),
                 Outcome::Interrupted(changed) => changed?,
@@ -106,36 +108,36 @@ impl RunArgs {
         }
     }
 
-    async fn read_first(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Start, Failure> {
-        let items = read(cluster, prefix, self.cluster.retry_policy())
+    async fn read_first(&self, cluster: &Cluster, prefixes: &[&[u8]]) -> Result<Start, Failure> {
+        let layers = read(cluster, prefixes, self.cluster.retry_policy())
             .await?
             .ok_or_else(|| Failure::Other(TOO_LARGE.into()))?;
-        let neighbors = neighbors_warning(prefix, &items);
+        let neighbors = neighbors_of(&layers);
         let takes_neighbors = self.yes || neighbors.is_some();
         warn_and_ask(neighbors, self.yes)?;
         let refusal =
             |reason| Failure::Other(format!("{} is not started: {reason}", self.command[0].display()));
-        Ok(Start { variables: self.convert(prefix, items).map_err(refusal)?, takes_neighbors })
+        Ok(Start { variables: self.convert(layers).map_err(refusal)?, takes_neighbors })
     }
 
     /// Waits until the keys give other variables, with which the program could start.
     async fn read_changed(
         &self,
         cluster: &Cluster,
-        prefix: &[u8],
+        prefixes: &[&[u8]],
         bursts: &mut Bursts<'_>,
         current: &Start,
     ) -> Result<Variables, Failure> {
         loop {
             bursts.next(u64::MAX).await?;
-            let items = read(cluster, prefix, bursts.retry_policy).await?;
-            let variables = items.ok_or_else(|| TOO_LARGE.to_owned()).and_then(|items| {
-                match neighbors_warning(prefix, &items) {
+            let layers = read(cluster, prefixes, bursts.retry_policy).await?;
+            let variables = layers.ok_or_else(|| TOO_LARGE.to_owned()).and_then(|layers| {
+                match neighbors_of(&layers) {
                     Some(warning) if !current.takes_neighbors => return Err(warning),
                     Some(warning) => remark(&warning),
                     None => {}
                 }
-                self.convert(prefix, items)
+                self.convert(layers)
             });
             match variables {
                 Ok(variables) if variables == current.variables => {}
@@ -146,15 +148,35 @@ impl RunArgs {
         }
     }
 
-    fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Result<Variables, String> {
-        match self.variables.convert(prefix, items)? {
-            variables if !variables.is_empty() => Ok(variables),
-            _ if prefix.is_empty() => Err("the cluster has no key".into()),
-            _ => {
-                Err(format!("no key has the prefix {}: check it, or write the keys first", show_key(prefix)))
+    /// A layer without a key is refused, because its prefix may be mistyped. The empty key of a folder marks one that is meant to be empty.
+    fn convert(&self, layers: Vec<Layer<'_>>) -> Result<Variables, String> {
+        let no_key = |prefix: &[u8]| match prefix {
+            [] => "the cluster has no key".to_owned(),
+            _ => format!("no key has the prefix {}: check it, or write the keys first", show_key(prefix)),
+        };
+        let first_prefix = layers[0].prefix;
+        let mut variables = Variables::new();
+        for Layer { prefix, items } in layers {
+            if items.is_empty() {
+                return Err(no_key(prefix));
             }
+            variables.extend(self.variables.convert(prefix, items)?);
+        }
+        match variables.is_empty() {
+            true => Err(no_key(first_prefix)),
+            false => Ok(variables),
         }
     }
+}
+
+/// The keys with one of the prefixes.
+struct Layer<'a> {
+    prefix: &'a [u8],
+    items: Vec<Item>,
+}
+
+fn neighbors_of(layers: &[Layer<'_>]) -> Option<String> {
+    layers.iter().find_map(|layer| neighbors_warning(layer.prefix, &layer.items))
 }
 
 fn environment(variables: &Variables) -> impl Iterator<Item = (&String, &OsStr)> {
@@ -162,32 +184,39 @@ fn environment(variables: &Variables) -> impl Iterator<Item = (&String, &OsStr)>
 }
 
 /// Returns `None` if the keys are too large.
-async fn read(
+async fn read<'a>(
     cluster: &Cluster,
-    prefix: &[u8],
+    prefixes: &[&'a [u8]],
     mut retry_policy: RetryPolicy,
-) -> Result<Option<Vec<Item>>, RequestError> {
+) -> Result<Option<Vec<Layer<'a>>>, RequestError> {
     let mut listings = 1;
     loop {
-        match retry_policy.retry(async || list(cluster, prefix).await).await {
+        match retry_policy.retry(async || list(cluster, prefixes).await).await {
             Err(error) if error.code() == Some("compacted") && listings < LISTINGS_MAX => listings += 1,
             result => return result,
         }
     }
 }
 
-async fn list(cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {
-    let mut listing = cluster.list(prefix).await?;
-    let mut items = Vec::new();
+/// Reads all layers at the revision of the first one.
+async fn list<'a>(cluster: &Cluster, prefixes: &[&'a [u8]]) -> Result<Option<Vec<Layer<'a>>>, RequestError> {
+    let mut layers = Vec::new();
+    let mut revision = None;
     let mut bytes = 0;
-    while let Some(page) = listing.next_page().await? {
-        for Item { key, value, .. } in &page {
-            bytes += VARIABLE_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.len());
+    for prefix in prefixes {
+        let mut listing = cluster.at(revision).list(prefix).await?;
+        revision = Some(listing.revision());
+        let mut items = Vec::new();
+        while let Some(page) = listing.next_page().await? {
+            for Item { key, value, .. } in &page {
+                bytes += VARIABLE_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.len());
+            }
+            if bytes > ENVIRONMENT_BYTES_MAX {
+                return Ok(None);
+            }
+            items.extend(page);
         }
-        if bytes > ENVIRONMENT_BYTES_MAX {
-            return Ok(None);
-        }
-        items.extend(page);
+        layers.push(Layer { prefix, items });
     }
-    Ok(Some(items))
+    Ok(Some(layers))
 }

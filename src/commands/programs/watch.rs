@@ -16,7 +16,7 @@ use vaultdb_kv::Revision;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print_part, remark, show_key, to_json, Output};
-use crate::commands::prefix::PrefixArgs;
+use crate::commands::prefix::{FurtherPrefixes, PrefixArgs};
 use crate::commands::programs::bursts::{watch_ended, Burst, Bursts, Watched};
 use crate::commands::programs::stopping::Policy;
 use crate::commands::programs::supervisor::{exit_with, not_started, to_command, Outcome, Supervisor};
@@ -36,6 +36,8 @@ Example:
 pub struct WatchArgs {
     #[command(flatten)]
     prefix: PrefixArgs,
+    #[command(flatten)]
+    further: FurtherPrefixes,
     /// Only this key
     #[arg(long, conflicts_with_all = ["prefix", "PREFIX"])]
     key: Option<OsString>,
@@ -68,9 +70,13 @@ impl WatchArgs {
 
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let options = WatchOptions { since: self.since, before: self.before };
+        let prefixes;
         let keys = match &self.key {
             Some(key) => Watched::Key(key.as_bytes()),
-            None => Watched::Prefix(self.prefix()?),
+            None => {
+                prefixes = self.further.after(self.prefix()?)?;
+                Watched::Prefixes(&prefixes)
+            }
         };
         let revisions = self.count.unwrap_or(u64::MAX);
         if self.runs_command() {

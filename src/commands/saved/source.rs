@@ -162,13 +162,16 @@ impl ArchiveArgs {
         to: Option<Moment>,
         bounds: &KeyBounds,
     ) -> Result<SavedState, Failure> {
+        let mut source = self.choose(location, to).await?;
+        avoid_damage(&mut source, async |source| replay(source, bounds).await).await?
+    }
+
+    /// Chooses the line of history that has a moment, by default the newest one.
+    pub async fn choose(&self, location: &Location, to: Option<Moment>) -> Result<Source, Failure> {
         let identities = read_identities(self.identity.as_deref()).map_err(Failure::usage)?;
         let archive = Archive::open(location, archive_access(false, self.backup_machine_credentials))?;
-        let listing = progress::of_time("listing");
-        let mut source =
-            Source::choose(archive, identities, self.cluster_id.as_deref(), target_of(to, unix_ms())).await?;
-        drop(listing);
-        avoid_damage(&mut source, async |source| replay(source, bounds).await).await?
+        let _listing = progress::of_time("listing");
+        Ok(Source::choose(archive, identities, self.cluster_id.as_deref(), target_of(to, unix_ms())).await?)
     }
 }
 
@@ -197,7 +200,7 @@ async fn replay(
     let progress = progress::of_total_bytes("reading", plan.bytes());
     let (sender, mut steps) = channel(1);
     let collect = async move {
-        let mut reading = Reading::new(bounds)?;
+        let mut reading = Reading::new(bounds);
         while let Some(step) = steps.recv().await {
             reading.take(step)?;
         }
@@ -210,7 +213,7 @@ async fn replay(
 
 fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
     let scratch_dir = std::env::temp_dir();
-    let mut reading = Reading::new(bounds)?;
+    let mut reading = Reading::new(bounds);
     match Input::open(file, &scratch_dir)? {
         (name, Input::Backup(input)) => {
             read_backup(name, input, "reading").try_for_each(|piece| reading.take_piece(piece?))?;
@@ -241,21 +244,15 @@ struct Reading {
 }
 
 impl Reading {
-    fn new(bounds: &KeyBounds) -> Result<Self, Failure> {
-        Ok(Self {
-            spool: Spool::new(bounds)?,
-            revision: 0,
-            cluster_id: None,
-            is_archive: false,
-            warning: None,
-        })
+    fn new(bounds: &KeyBounds) -> Self {
+        Self { spool: Spool::new(bounds), revision: 0, cluster_id: None, is_archive: false, warning: None }
     }
 
     fn take(&mut self, step: RestoreStep) -> Result<(), Failure> {
         match step {
             RestoreStep::Backup(piece) => self.take_piece(piece),
             RestoreStep::Changes(changes) => {
-                changes.into_iter().try_for_each(|KeyChange { key, revision, put }| {
+                changes.into_iter().try_for_each(|(KeyChange { key, revision, put }, _)| {
                     let state = |Put { value, created, version, lease }| vaultdb_client::Versioned {
                         value,
                         revision,
@@ -288,7 +285,7 @@ impl Reading {
                 self.cluster_id = Some(header.cluster_id);
             }
             Piece::Block(records) => {
-                for (key, state) in records {
+                for (key, state, _) in records {
                     self.spool.set(key.as_bytes(), Some(state.into()))?;
                 }
             }

@@ -1,12 +1,14 @@
-//! Keeps chosen keys in a temporary file, so that any number of them can be compared and read again in constant memory.
+//! Keeps chosen keys in order, so that any number of them can be compared and read again in constant memory. Many keys go to a
+//! temporary file.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::io;
 use std::iter::from_fn;
+use std::rc::Rc;
 
 use bytes::{Buf, BufMut, Bytes};
-use vaultdb_client::{Cluster, Item, KeyDiff, Keys, Operation, Txn, Versioned};
+use vaultdb_client::{Cluster, Item, KeyDiff, Keys, Listing, Operation, Txn, Versioned};
 use vaultdb_etcd_data::{Sorted, Sorter};
 use vaultdb_kv::{KeyBounds, LeaseId, Revision};
 
@@ -22,13 +24,13 @@ pub struct Spool {
     bounds: KeyBounds,
     recent: BTreeMap<Vec<u8>, Vec<u8>>,
     recent_bytes: usize,
-    sorter: Sorter,
+    /// This is `None` while all keys fit into memory, so that a small input needs no writable directory.
+    sorter: Option<Sorter>,
 }
 
 impl Spool {
-    pub fn new(bounds: &KeyBounds) -> Result<Self, Failure> {
-        let sorter = Sorter::new(&std::env::temp_dir(), u64::MAX).map_err(failed)?;
-        Ok(Self { bounds: bounds.clone(), recent: BTreeMap::new(), recent_bytes: 0, sorter })
+    pub fn new(bounds: &KeyBounds) -> Self {
+        Self { bounds: bounds.clone(), recent: BTreeMap::new(), recent_bytes: 0, sorter: None }
     }
 
     /// Ignores a key outside the bounds. `None` deletes the key.
@@ -43,44 +45,90 @@ impl Spool {
             None => self.recent_bytes += key.len() + ENTRY_OVERHEAD_BYTES,
         }
         if self.recent_bytes > RECENT_BYTES_MAX {
-            self.write_recent()?;
+            self.sorter = Some(self.write_recent()?);
         }
         Ok(())
     }
 
-    pub fn finish(mut self, revision: Revision) -> Result<SortedKeys, Failure> {
-        self.write_recent()?;
-        Ok(SortedKeys { revision, sorted: self.sorter.finish().map_err(failed)? })
+    /// Adds the keys of a listing, each without its first `stripped_bytes`. Returns `false` if it has given up after `keys_max`.
+    pub async fn add_listing(
+        &mut self,
+        mut listing: Listing,
+        stripped_bytes: usize,
+        keys_max: u64,
+    ) -> Result<bool, Failure> {
+        let progress = progress::of_keys("listing");
+        let mut keys = 0;
+        while let Some(items) = listing.next_page().await? {
+            keys += items.len() as u64;
+            if keys > keys_max {
+                return Ok(false);
+            }
+            progress.set_position(keys);
+            for Item { key, value, revision, lease } in items {
+                let state = value.map(|value| Versioned { value, revision, created: 0, version: 0, lease });
+                self.set(&key[stripped_bytes..], state)?;
+            }
+        }
+        Ok(true)
     }
 
-    fn write_recent(&mut self) -> Result<(), Failure> {
+    pub fn finish(mut self, revision: Revision) -> Result<SortedKeys, Failure> {
+        let sorted = match self.sorter {
+            None => Stored::Memory(
+                self.recent.into_iter().map(|(key, encoded)| (key.into(), encoded.into())).collect(),
+            ),
+            Some(_) => Stored::File(self.write_recent()?.finish().map_err(failed)?),
+        };
+        Ok(SortedKeys { revision, sorted })
+    }
+
+    /// Takes the sorter, and returns it with the recent keys added.
+    fn write_recent(&mut self) -> Result<Sorter, Failure> {
+        let begin = || Sorter::new(&std::env::temp_dir(), u64::MAX);
+        let mut sorter = self.sorter.take().map_or_else(begin, Ok).map_err(failed)?;
         self.recent_bytes = 0;
         let mut recent = std::mem::take(&mut self.recent).into_iter();
-        recent.try_for_each(|(key, encoded)| self.sorter.add(&key, &encoded)).map_err(failed)
+        recent.try_for_each(|(key, encoded)| sorter.add(&key, &encoded)).map_err(failed)?;
+        Ok(sorter)
     }
 }
 
 /// The chosen keys at one revision.
 pub struct SortedKeys {
     pub revision: Revision,
-    sorted: Sorted,
+    sorted: Stored,
+}
+
+enum Stored {
+    Memory(Rc<[(Bytes, Bytes)]>),
+    File(Sorted),
+}
+
+type Encoded = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>>>;
+
+impl Stored {
+    fn entries(&self) -> io::Result<Encoded> {
+        Ok(match self {
+            Self::Memory(entries) => {
+                let entries = Rc::clone(entries);
+                Box::new((0..entries.len()).map(move |index| Ok(entries[index].clone())))
+            }
+            Self::File(sorted) => Box::new(
+                sorted.entries()?.map(|entry| entry.map(|(key, encoded)| (key.into(), encoded.into()))),
+            ),
+        })
+    }
 }
 
 impl SortedKeys {
     /// Reads a prefix from a cluster, by default in its current state. A listing does not tell `created` and `version`, so these are 0.
     pub async fn of_prefix(cluster: &Cluster, prefix: &[u8], at: Option<Revision>) -> Result<Self, Failure> {
-        let (mut spool, progress) = (Spool::new(&KeyBounds::prefix(prefix))?, progress::of_keys("listing"));
-        let mut listing = cluster.at(at).list(prefix).await?;
-        while let Some(items) = listing.next_page().await? {
-            progress.inc(items.len() as u64);
-            for Item { key, value, revision, lease } in items {
-                spool.set(
-                    &key,
-                    value.map(|value| Versioned { value, revision, created: 0, version: 0, lease }),
-                )?;
-            }
-        }
-        spool.finish(listing.revision())
+        let mut spool = Spool::new(&KeyBounds::default());
+        let listing = cluster.at(at).list(prefix).await?;
+        let revision = listing.revision();
+        spool.add_listing(listing, 0, u64::MAX).await?;
+        spool.finish(revision)
     }
 
     /// Unlike a listing, this needs no right to the longer keys that begin with `key`.
@@ -95,7 +143,7 @@ impl SortedKeys {
                     .revision
             }
         };
-        let mut spool = Spool::new(&KeyBounds::only(key))?;
+        let mut spool = Spool::new(&KeyBounds::only(key));
         spool.set(key, cluster.at(revision).get(key).await?)?;
         spool.finish(revision)
     }
@@ -111,7 +159,7 @@ impl SortedKeys {
             };
             let is_replaced = matches!(entries.peek(), Some(Ok((next, _))) if *next == key);
             if !is_replaced && !encoded.is_empty() {
-                return Some(Ok((key.into(), decode(encoded.into()))));
+                return Some(Ok((key, decode(encoded))));
             }
         }))
     }
@@ -179,7 +227,7 @@ mod tests {
     fn the_last_state_of_each_chosen_key_counts_also_after_it_has_left_the_memory() {
         let large = "x".repeat(RECENT_BYTES_MAX);
         let keys = |states: &[(&str, Option<&str>)]| {
-            let mut spool = Spool::new(&KeyBounds::prefix(b"a")).expect("a temporary file");
+            let mut spool = Spool::new(&KeyBounds::prefix(b"a"));
             for (key, value) in states {
                 let state = value.map(|value| vaultdb_kv::Versioned::new(value.to_owned().into(), 1).into());
                 spool.set(key.as_bytes(), state).expect("room");

@@ -5,12 +5,12 @@
 use vaultdb_client::{
     Cluster, KeyDiff, Keys, OpResult, Operation, Revisions, UndoPart, UndoReport, Versioned, WriteError,
 };
-use vaultdb_kv::bulk::{count_writes, Action, Batch, Change, Pass, Progress};
+use vaultdb_kv::bulk::{count_writes, Batch, Change, Pass, Progress};
 use vaultdb_kv::quota::WriteOrder;
-use vaultdb_kv::{Key, Revision};
+use vaultdb_kv::Revision;
 
 use super::spool::SortedKeys;
-use crate::commands::batch::txn_of;
+use crate::commands::batch::{change_of, size, txn_of};
 use crate::commands::cluster::quota::forecast;
 use crate::commands::output::show_key;
 use crate::failure::Failure;
@@ -173,16 +173,4 @@ fn still_open(
         }
     }
     Ok(open)
-}
-
-fn change_of(KeyDiff { key, before, after }: KeyDiff) -> Result<Change, Failure> {
-    Ok(Change {
-        key: Key::new(key).map_err(Failure::other)?,
-        guard: Some(before.map_or(0, |seen| seen.revision)),
-        action: Action::restore(after.map(|saved| saved.value)),
-    })
-}
-
-fn size(state: &Option<Versioned>) -> Option<usize> {
-    state.as_ref().map(|state| state.value.len())
 }

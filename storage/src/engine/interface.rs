@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use vaultdb_kv::{Key, KeyBounds, Revision, StoreSpace, Value};
+use vaultdb_kv::{Attribution, Key, KeyBounds, Revision, StoreSpace, Value};
 
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
@@ -14,6 +14,9 @@ use crate::state::size::Size;
 /// A visitor gets the key, the header and the content, and returns whether to continue. It may use the engine.
 pub(crate) type VisitRecord<'f> =
     &'f mut dyn FnMut(&[u8], Header, Content<&[u8]>) -> Result<bool, ReadFailure>;
+/// Like [`VisitRecord`], with the encoded attribution of the record as the last argument.
+pub(crate) type VisitAttributed<'f> =
+    &'f mut dyn FnMut(&[u8], Header, Content<&[u8]>, &[u8]) -> Result<bool, ReadFailure>;
 pub(crate) type VisitEvent<'f> = &'f mut dyn FnMut(&Event) -> Result<bool, ReadFailure>;
 pub(crate) type FindEvent<'e> = Box<dyn FnMut(Position) -> Result<Option<Event>, ReadFailure> + 'e>;
 
@@ -22,6 +25,8 @@ pub(crate) type FindEvent<'e> = Box<dyn FnMut(Position) -> Result<Option<Event>,
 /// Invariant: writes are atomic and stay in order, also across a crash.
 pub(crate) trait Engine: Send + Sync {
     fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure>;
+    /// Returns the position of a key's record, and the attribution that is stored with it. This may wait.
+    fn attribution(&self, key: &[u8]) -> Result<Option<(Position, Attribution)>, ReadFailure>;
     /// Returns the records of the first of these ascending keys, for as long as one scan finds them faster than lookups would.
     fn neighbours(&self, _: &[&Key], _may_wait: bool) -> Result<Vec<Option<Stub>>, ReadFailure> {
         Ok(Vec::new())

@@ -35,6 +35,7 @@
 //! 0x01 key          1, revision (u64, big endian), value: a plain record, which the previous release can read
 //!                   2, header (postcard), value: any other record with its value
 //!                   3, header and length of the value (postcard): a record whose value is a blob
+//!                   4, length (u16, big endian), attribution, and then one of the three forms above
 //! 0x02 position     a blob. All bits of the position are inverted
 //! 0x03 position     the same for a record without an event, with the index first and not inverted: in the order of the keys
 //! ```
@@ -47,7 +48,7 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
-use vaultdb_kv::{Key, KeyBounds, Revision};
+use vaultdb_kv::{Attribution, Key, KeyBounds, Revision};
 
 use crate::error::StorageError;
 use crate::state::record::{Content, Header, Position, Record};
@@ -98,6 +99,9 @@ pub(crate) const UNUSED: &[u8] = &[0xff];
 const FORMAT: u8 = 1;
 const FORMAT_WITH_HEADER: u8 = 2;
 const FORMAT_BLOB: u8 = 3;
+const FORMAT_ATTRIBUTED: u8 = 4;
+/// The version byte and the length that come before an attribution.
+const ATTRIBUTION_HEAD_BYTES: usize = 1 + 2;
 const EVENT_KEY_BYTES: usize = 2 + 8 + 4;
 const VALUE_KEY_BYTES: usize = 1 + 8 + 4;
 /// Keys up to this length get their prefix on the stack.
@@ -173,8 +177,15 @@ pub(crate) fn value_key(position: Position) -> [u8; VALUE_KEY_BYTES] {
 }
 
 /// Encodes a record into `out`, whose content it replaces.
-pub(crate) fn encode_record(Record { header, value }: &Record, out: &mut Vec<u8>) {
+pub(crate) fn encode_record(Record { header, value }: &Record, attribution: &Attribution, out: &mut Vec<u8>) {
     out.clear();
+    if !attribution.is_unknown() {
+        out.extend_from_slice(&[FORMAT_ATTRIBUTED, 0, 0]);
+        attribution.encode(out);
+        let bytes = u16::try_from(out.len() - ATTRIBUTION_HEAD_BYTES)
+            .expect("a name and a note have less than 2 KiB");
+        out[1..ATTRIBUTION_HEAD_BYTES].copy_from_slice(&bytes.to_be_bytes());
+    }
     let revision = header.position.revision;
     match value {
         Content::Inline(value) if *header == Header::plain(revision) => {
@@ -198,8 +209,23 @@ pub(crate) fn decode_record(stored: &[u8]) -> Result<Record, StorageError> {
     split_record(stored).map(|(header, value)| Record { header, value: value.copied() })
 }
 
+/// Returns the position of a stored record, and its attribution.
+pub(crate) fn decode_attribution(stored: &[u8]) -> Result<(Position, Attribution), StorageError> {
+    let (encoded, record) = split_attribution(stored)?;
+    let malformed = || StorageError::corrupt("a stored value", "its attribution is malformed");
+    Ok((split_record(record)?.0.position, Attribution::decode(encoded).ok_or_else(malformed)?))
+}
+
+/// Returns the encoded attribution of a stored record, which may be empty, and the rest.
+#[inline]
+pub(crate) fn split_attribution(stored: &[u8]) -> Result<(&[u8], &[u8]), StorageError> {
+    let [FORMAT_ATTRIBUTED, high, low, rest @ ..] = stored else { return Ok((&[], stored)) };
+    let split = rest.split_at_checked(u16::from_be_bytes([*high, *low]).into());
+    split.ok_or_else(|| StorageError::corrupt("a stored value", "its attribution is cut off"))
+}
+
 pub(crate) fn split_record(stored: &[u8]) -> Result<(Header, Content<&[u8]>), StorageError> {
-    let split = match stored.split_first() {
+    let split = match split_attribution(stored)?.1.split_first() {
         Some((&FORMAT, rest)) => rest.split_first_chunk().map(|(revision, value)| {
             (Header::plain(Revision::from_be_bytes(*revision)), Content::Inline(value))
         }),
@@ -274,14 +300,30 @@ mod tests {
             (&record, &[2, 130, 2, 3, 4, 5, 1, 18, b'v']),
             (&apart, &[3, 130, 2, 3, 4, 5, 1, 18, 172, 2]),
         ] {
-            encode_record(record, &mut value);
+            encode_record(record, &Attribution::default(), &mut value);
             assert_eq!(value, expected);
             assert_eq!(decode_record(&value).expect("just encoded"), *record);
+            let attribution = Attribution { time_ms: 7, ..Attribution::default() };
+            encode_record(record, &attribution, &mut value);
+            assert_eq!(value, [&[4, 0, 3, 7, 0, 0], expected].concat());
+            assert_eq!(decode_record(&value).expect("just encoded"), *record);
+            assert_eq!(
+                decode_attribution(&value).expect("just encoded"),
+                (record.header.position, attribution)
+            );
         }
         assert_eq!(event_key(position), [0, b'E', 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 3]);
         let (key, previous) = (Key::new("k").expect("short"), Previous::At(Position::first_of(6)));
-        let event =
-            Event { key, record, previous, time_ms: 7, offset_bytes: 8, author: None, new_lease: None };
+        let event = Event {
+            key,
+            record,
+            previous,
+            time_ms: 7,
+            offset_bytes: 8,
+            author: None,
+            note: None,
+            new_lease: None,
+        };
         let authored = Event { author: Some(decode("it", &[1, 1, b'a']).expect("a name")), ..event.clone() };
         assert_eq!(encode(&authored)[12..], [3, 1, 6, 0, 1, b'a', 7, 8]);
         assert_eq!(Event::skim(&encode(&authored)[1..]), Ok((position, &[][..])));
@@ -291,6 +333,10 @@ mod tests {
         assert_eq!(encode(&leased)[12..], [4, 1, 6, 0, 1, 1, b'a', 18, 30, 1, 1, b'o', 7, 8]);
         assert_eq!(Event::skim(&encode(&leased)[1..]), Ok((position, &[][..])));
         assert_eq!(decode::<Event>("it", &encode(&leased)).expect("just encoded"), leased);
+        let noted = Event { note: Some(vaultdb_kv::Note::new("n").expect("valid")), ..event.clone() };
+        assert_eq!(encode(&noted)[12..], [5, 1, 6, 0, 0, 0, 1, b'n', 7, 8]);
+        assert_eq!(Event::skim(&encode(&noted)[1..]), Ok((position, &[][..])));
+        assert_eq!(decode::<Event>("it", &encode(&noted)).expect("just encoded"), noted);
         assert_eq!(encode(&vec![event]), [1, 1, 1, b'k', 130, 2, 3, 4, 5, 1, 18, 1, b'v', 1, 6, 0, 7, 8]);
         assert_eq!(encode(&(Some(7u64), 1u64)), [1, 1, 7, 1]);
         assert_eq!(numbered_key(TERM, 258), [0, b't', 0, 0, 0, 0, 0, 0, 1, 2]);
@@ -309,7 +355,7 @@ mod tests {
         for bad in [&[][..], &[1, 0, 0]] {
             assert!(matches!(decode_record(bad), Err(StorageError::Corrupt { .. })), "{bad:?}");
         }
-        let newer = decode_record(&[4, 0, 0, 0, 0, 0, 0, 0, 1, b'v']);
+        let newer = decode_record(&[5, 0, 0, 0, 0, 0, 0, 0, 1, b'v']);
         assert!(matches!(newer, Err(StorageError::UnknownFormat { .. })), "{newer:?}");
         for bad in [&[][..], &[0, b'a'], &[1], &[2, 1]] {
             assert!(matches!(user_key(bad), Err(StorageError::Corrupt { .. })), "{bad:?}");

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use vaultdb_kv::users::Users;
-use vaultdb_kv::{version, Key, KeyBounds, Lease, LeaseId, Revision, Settings, Tokens, Value};
+use vaultdb_kv::{version, Attribution, Key, KeyBounds, Lease, LeaseId, Revision, Settings, Tokens, Value};
 
-use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
+use super::interface::{CleanupStep, Engine, EngineStats, VisitAttributed, VisitEvent, VisitRecord};
 use super::key_layout;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, EtcdAddresses, Metadata};
@@ -32,6 +32,8 @@ const SIZES_PER_LOCK: usize = 1_024;
 #[derive(Default)]
 struct State {
     data: BTreeMap<Key, Record>,
+    /// The attributions of the records, where they are known.
+    attributions: BTreeMap<Key, Attribution>,
     events: BTreeMap<Position, Event>,
     leases: BTreeMap<LeaseId, Lease>,
     leased_keys: BTreeSet<Attachment>,
@@ -48,7 +50,7 @@ pub(crate) struct MemoryEngine {
 impl MemoryEngine {
     /// Encodes the state as the content of a snapshot.
     pub(crate) fn dump(&self) -> (AppliedState, Bytes) {
-        let State { data, events, leases, staged, metadata, .. } = &*self.state.read();
+        let State { data, attributions, events, leases, staged, metadata, .. } = &*self.state.read();
         let plain = data.iter().map(|(key, Record { header, value })| match value {
             Content::Inline(value) => (key, header.position.revision, value),
             Content::Blob { .. } => unreachable!("only an engine on disk is given such records"),
@@ -85,6 +87,9 @@ impl MemoryEngine {
             if metadata.applied.version >= version::MONITORS {
                 dump.extend(key_layout::encode(&tokens.users().monitoring_roles()));
             }
+            if metadata.applied.version >= version::ATTRIBUTION {
+                dump.extend(key_layout::encode(attributions));
+            }
         }
         (metadata.applied.clone(), dump.into())
     }
@@ -100,6 +105,7 @@ impl MemoryEngine {
         metadata.idempotency.discarded = take_section("the idempotency keys of the snapshot", &mut rest)?;
         Arc::make_mut(&mut settings).archive_state = take_section("the archive of the snapshot", &mut rest)?;
         let monitoring_roles = take_section("the roles that monitor in the snapshot", &mut rest)?;
+        let attributions = take_section("the authors in the snapshot", &mut rest)?;
         let tokens = Arc::new(tokens.with_users(Users::with_monitoring_roles(users, monitoring_roles)));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
@@ -110,6 +116,7 @@ impl MemoryEngine {
             leases: leases.into_iter().map(|lease| (lease.terms.id, lease)).collect(),
             leased_keys: BTreeSet::new(),
             staged,
+            attributions,
             data: plain.into_iter().map(record).collect(),
             events: events.into_iter().map(|event| (event.position(), event)).collect(),
             metadata: Metadata { tokens, etcd_addresses, history, timeline, follow, settings, ..metadata },
@@ -119,10 +126,15 @@ impl MemoryEngine {
         Ok(Self { state: RwLock::new(state) })
     }
 
-    /// Returns an engine with only the records and the leases. It shares the values with this one.
+    /// Returns an engine with only the records, their attributions and the leases. It shares the values with this one.
     pub(crate) fn copy(&self) -> (Self, AppliedState) {
         let state = self.state.read();
-        let copy = State { data: state.data.clone(), leases: state.leases.clone(), ..State::default() };
+        let copy = State {
+            data: state.data.clone(),
+            attributions: state.attributions.clone(),
+            leases: state.leases.clone(),
+            ..State::default()
+        };
         (Self { state: RwLock::new(copy) }, state.metadata.applied.clone())
     }
 
@@ -158,6 +170,21 @@ impl MemoryEngine {
         Ok(true)
     }
 
+    /// Like [`Engine::scan_records`], for a copy that nobody writes to.
+    pub(crate) fn scan_attributed(
+        &self,
+        bounds: &KeyBounds,
+        reverse: bool,
+        visit: VisitAttributed<'_>,
+    ) -> Result<(), ReadFailure> {
+        let mut encoded = Vec::new();
+        self.scan_records(bounds, reverse, 0..=Revision::MAX, &mut |key, header, value| {
+            encoded.clear();
+            self.state.read().attributions.get(key).inspect(|known| known.encode(&mut encoded));
+            visit(key, header, value, &encoded)
+        })
+    }
+
     fn next_record(&self, bounds: &KeyBounds, reverse: bool, last: Option<&Key>) -> Option<(Key, Record)> {
         let lower = Included(&bounds.lower[..]);
         let upper = bounds.upper.as_deref().map_or(Unbounded, Excluded);
@@ -190,6 +217,12 @@ fn detach(key: &Key, record: &Record) -> (Key, Record) {
 impl Engine for MemoryEngine {
     fn record(&self, key: &[u8], _: bool) -> Result<Option<Record>, ReadFailure> {
         Ok(self.state.read().data.get(key).cloned())
+    }
+
+    fn attribution(&self, key: &[u8]) -> Result<Option<(Position, Attribution)>, ReadFailure> {
+        let state = self.state.read();
+        let attribution = state.attributions.get(key).cloned().unwrap_or_default();
+        Ok(state.data.get(key).map(|record| (record.header.position, attribution)))
     }
 
     fn event(&self, position: Position, _: bool) -> Result<Option<Event>, ReadFailure> {
@@ -245,8 +278,15 @@ impl Engine for MemoryEngine {
     fn write(&self, _: &Metadata, changes: &Changes<'_>, _: bool) -> Result<bool, StorageError> {
         let mut state = self.state.write();
         for (key, change) in &changes.data.0 {
+            state.attributions.remove(key);
             match &change.record {
-                Some(record) => state.data.extend([detach(key, record)]),
+                Some(record) => {
+                    let (key, record) = detach(key, record);
+                    if !change.attribution.is_unknown() {
+                        state.attributions.insert(key.clone(), change.attribution.clone());
+                    }
+                    state.data.insert(key, record);
+                }
                 None => {
                     state.data.remove(key);
                 }

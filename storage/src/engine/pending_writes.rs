@@ -74,6 +74,8 @@ impl PendingWrites {
         for (key, change) in &changes.data.0 {
             let value_bytes = change.record.as_ref().map_or(0, |record| record.value.len());
             record_bytes += key.as_bytes().len() + value_bytes + CHANGE_OVERHEAD_BYTES;
+            // The keys of a revision share one attribution here, but each gets a copy when the buffer is written.
+            self.bytes += change.attribution.text_bytes();
             self.data.add(key.clone(), change.clone());
         }
         self.values.0.extend_from_slice(&changes.values.0);

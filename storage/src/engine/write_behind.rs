@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use vaultdb_kv::{failpoint, Key, KeyBounds, Revision, Value};
+use vaultdb_kv::{failpoint, Attribution, Key, KeyBounds, Revision, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, FindEvent, VisitEvent, VisitRecord};
 use super::pending_writes::PendingWrites;
@@ -300,6 +300,15 @@ impl Engine for WriteBehindEngine {
     fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure> {
         let buffered = self.shared.buffer.read().record(key).map(Option::<&_>::cloned);
         buffered.map_or_else(|| self.shared.rocks.record(key, may_wait), Ok)
+    }
+
+    fn attribution(&self, key: &[u8]) -> Result<Option<(Position, Attribution)>, ReadFailure> {
+        let buffered =
+            self.shared.buffer.read().tables().rev().find_map(|table| table.data.0.get(key)).cloned();
+        match buffered {
+            Some(change) => Ok(change.record.map(|record| (record.header.position, change.attribution))),
+            None => self.shared.rocks.attribution(key),
+        }
     }
 
     fn neighbours(&self, keys: &[&Key], may_wait: bool) -> Result<Vec<Option<Stub>>, ReadFailure> {

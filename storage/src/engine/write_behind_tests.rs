@@ -25,7 +25,9 @@ fn engine(dir: &Path) -> WriteBehindEngine {
 fn changes<'a>(key: &'a Key, value: Option<&'a Bytes>, revision: Revision) -> Changes<'a> {
     let record =
         value.map(|value| Record { header: Header::plain(revision), value: Content::Inline(value.clone()) });
-    let data = ChangedKeys([(key.clone(), Change { record, replaced_bytes: None })].into());
+    let data = ChangedKeys(
+        [(key.clone(), Change { record, attribution: Default::default(), replaced_bytes: None })].into(),
+    );
     Changes { data, log_id: LogId { term: 1, index: revision }, revision, ..Changes::default() }
 }
 

@@ -4,15 +4,14 @@
 
 use std::ops::Range;
 
-use vaultdb_kv::{AuthorName, Key, KeyBounds, Revision};
+use vaultdb_kv::limits::LOG_KEYS_MAX;
+use vaultdb_kv::{Attribution, AuthorName, Key, KeyBounds, Revision};
 
 use super::reader::Reader;
 use crate::error::ReadFailure;
 use crate::state::record::Position;
 
 const RUN_REVISIONS: u64 = 64;
-/// Further keys of a revision are only counted.
-const NAMED_KEYS_MAX: usize = 16;
 /// A page ends with the run in which it has passed this many bytes of events, wanted or not.
 const PASSED_BYTES_MAX: usize = 4 << 20;
 
@@ -36,8 +35,7 @@ impl ChangeFilter {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevisionSummary {
     pub revision: Revision,
-    pub time_ms: u64,
-    pub author: Option<AuthorName>,
+    pub attribution: Attribution,
     /// The first of the keys, each with whether it was deleted.
     pub keys: Vec<(Key, bool)>,
     pub count: u64,
@@ -70,25 +68,20 @@ fn read_run(
     run: Range<Revision>,
     passed_bytes: &mut usize,
 ) -> Result<Vec<RevisionSummary>, ReadFailure> {
-    let (mut found, mut author) = (Vec::<RevisionSummary>::new(), None);
+    let (mut found, mut attribution) = (Vec::<RevisionSummary>::new(), Attribution::default());
     reader.engine()?.scan_events(Position::first_of(run.start), true, &mut |event| {
         reader.advance()?;
         *passed_bytes += event.inline_bytes();
         let Position { revision, index } = event.position();
         if index == 0 {
-            author.clone_from(&event.author);
+            attribution = event.attribution();
         }
-        if revision < run.end && filter.takes(event.key.as_bytes(), author.as_ref()) {
-            let mut summary =
-                found.pop_if(|last| last.revision == revision).unwrap_or_else(|| RevisionSummary {
-                    revision,
-                    time_ms: event.time_ms,
-                    author: author.clone(),
-                    keys: Vec::new(),
-                    count: 0,
-                });
+        if revision < run.end && filter.takes(event.key.as_bytes(), attribution.author.as_ref()) {
+            let mut summary = found.pop_if(|last| last.revision == revision).unwrap_or_else(|| {
+                RevisionSummary { revision, attribution: attribution.clone(), keys: Vec::new(), count: 0 }
+            });
             summary.count += 1;
-            if summary.keys.len() < NAMED_KEYS_MAX {
+            if summary.keys.len() < LOG_KEYS_MAX {
                 summary.keys.push((event.key.clone(), !event.record.header.exists()));
             }
             found.push(summary);

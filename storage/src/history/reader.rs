@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::transaction::ReadPoint;
 use vaultdb_kv::{
-    HistorySpan, Interest, KeyBounds, KeyEvent, KeySet, ListItem, Refusal, Revision, Value, Versioned,
+    Attribution, HistorySpan, Interest, KeyBounds, KeyEvent, KeySet, ListItem, Refusal, Revision, Value,
+    Versioned,
 };
 
 use super::heads::Heads;
@@ -212,6 +213,21 @@ impl Reader {
         Ok(header.exists().then(|| header.with_value(value)))
     }
 
+    /// Returns what is known about the change of a key at a position. The history knows recent changes, and the record of the key
+    /// knows its own.
+    pub(crate) fn attribution(&self, key: &[u8], position: Position) -> Result<Attribution, ReadFailure> {
+        self.check_may_wait()?;
+        let engine = self.engine()?;
+        // Where the history begins anew, as after a restore, its oldest revision has no events.
+        if position.revision >= self.span.oldest
+            && let Some(first) = engine.event(Position::first_of(position.revision), true)?
+        {
+            return Ok(first.attribution());
+        }
+        let stored = engine.attribution(key)?.filter(|(current, _)| *current == position);
+        Ok(stored.map(|(_, attribution)| attribution).unwrap_or_default())
+    }
+
     pub(crate) fn lookup(&self) -> Result<EventLookup<'_>, ReadFailure> {
         Ok(EventLookup { reader: self, find: self.engine()?.event_finder(self.may_wait) })
     }
@@ -266,7 +282,8 @@ impl EventLookup<'_> {
         let key = event.key.clone();
         let after = load(Side::After, event.record.clone())?;
         let new_lease = event.new_lease.clone();
-        Ok(Some(KeyEvent { key, revision, time_ms: event.time_ms, before, after, new_lease }))
+        let Attribution { time_ms, author, note } = event.attribution();
+        Ok(Some(KeyEvent { key, revision, time_ms, before, after, new_lease, author, note }))
     }
 
     /// Returns the key as it was before an event.
@@ -414,7 +431,7 @@ impl<'a> StoredKey<'a> {
         batch: &mut ValueBatch,
         mut visit: impl FnMut(&ListItem<'_>),
     ) -> Result<(), ReadFailure> {
-        match batch.add(self.key, self.header, self.content) {
+        match batch.add(self.key, self.header, self.content, &[]) {
             Some(item) => visit(&item),
             None if batch.is_full() => self.reader.drain(batch, &mut visit)?,
             None => {}

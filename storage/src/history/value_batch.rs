@@ -16,8 +16,15 @@ const BATCH_RECORDS_MAX: usize = 1_024;
 /// Consecutive records, of which at least the first waits for its blob.
 #[derive(Default)]
 pub struct ValueBatch {
-    records: Vec<(Vec<u8>, Header, Content)>,
+    records: Vec<Waiting>,
     bytes: usize,
+}
+
+struct Waiting {
+    key: Vec<u8>,
+    header: Header,
+    value: Content,
+    attribution: Vec<u8>,
 }
 
 impl ValueBatch {
@@ -36,12 +43,18 @@ impl ValueBatch {
         key: &'a [u8],
         header: Header,
         value: Content<&'a [u8]>,
+        attribution: &'a [u8],
     ) -> Option<ListItem<'a>> {
         if let (Content::Inline(value), true) = (value, self.records.is_empty()) {
-            return Some(header.list_item(key, value));
+            return Some(ListItem { attribution, ..header.list_item(key, value) });
         }
-        self.bytes += key.len() + value.len();
-        self.records.push((key.to_vec(), header, value.copied()));
+        self.bytes += key.len() + value.len() + attribution.len();
+        self.records.push(Waiting {
+            key: key.to_vec(),
+            header,
+            value: value.copied(),
+            attribution: attribution.to_vec(),
+        });
         None
     }
 
@@ -59,17 +72,17 @@ impl ValueBatch {
         if records.is_empty() {
             return Ok(true);
         }
-        let waiting = records.iter().filter(|(_, _, value)| matches!(value, Content::Blob { .. }));
-        let positions = Vec::from_iter(waiting.map(|(_, header, _)| header.position));
+        let waiting = records.iter().filter(|record| matches!(record.value, Content::Blob { .. }));
+        let positions = Vec::from_iter(waiting.map(|record| record.header.position));
         let loaded = load(&positions)?;
         assert_eq!(loaded.len(), positions.len(), "the blobs would go to the wrong keys");
         let mut loaded = loaded.iter();
-        Ok(records.iter().all(|(key, header, value)| {
+        Ok(records.iter().all(|Waiting { key, header, value, attribution }| {
             let value = match value {
                 Content::Inline(value) => value,
                 Content::Blob { .. } => loaded.next().expect("each position has a value").as_ref(),
             };
-            visit(header.list_item(key, value))
+            visit(ListItem { attribution, ..header.list_item(key, value) })
         }))
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: the result depends only on the readable revisions, not on what this node's cleanup has left of the others.
 
 use vaultdb_kv::limits::LIST_BYTES_MAX;
-use vaultdb_kv::{Key, KeyEvent, Revision};
+use vaultdb_kv::{Attribution, Key, KeyEvent, Revision};
 
 use super::reader::Reader;
 use crate::error::ReadFailure;
@@ -37,17 +37,22 @@ pub(crate) fn read(
         if !versions.is_empty() && (versions.len() >= items_max || bytes > LIST_BYTES_MAX) {
             return reader.check_intact(revision.max(oldest)).map(|()| (versions, true));
         }
-        let mut time_ms = 0;
         if revision > oldest {
             let event = lookup.event(position)?;
-            time_ms = event.time_ms;
             next = lookup.previous(&event)?;
-        } else if revision == oldest {
-            // Where the history begins anew, as after a restore, this revision has no events.
-            time_ms = reader.engine()?.event(position, true)?.map_or(0, |event| event.time_ms);
         }
-        let after = reader.load(record)?;
-        versions.push(KeyEvent { key: key.clone(), revision, time_ms, before: None, after, new_lease: None });
+        let Attribution { time_ms, author, note } = reader.attribution(key.as_bytes(), position)?;
+        let (key, after) = (key.clone(), reader.load(record)?);
+        versions.push(KeyEvent {
+            key,
+            revision,
+            time_ms,
+            before: None,
+            after,
+            new_lease: None,
+            author,
+            note,
+        });
     }
     reader.check_intact(oldest).map(|()| (versions, false))
 }

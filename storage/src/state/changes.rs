@@ -8,7 +8,9 @@ use bytes::Bytes;
 use hashbrown::hash_map::{Entry, HashMap};
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::follow::FollowState;
-use vaultdb_kv::{Key, KeyBounds, KeySet, MemberAddr, NodeId, Revision, Settings, Tokens, Value};
+use vaultdb_kv::{
+    Attribution, Key, KeyBounds, KeySet, MemberAddr, NodeId, Revision, Settings, Tokens, Value,
+};
 
 use super::idempotency::{IdempotencyChanges, IdempotencyRecords};
 use super::leases::LeaseChanges;
@@ -66,6 +68,8 @@ pub(crate) struct Metadata {
 pub(crate) struct Change {
     /// `None` if the key was deleted by a copy, or in a cluster without a history.
     pub(crate) record: Option<Record>,
+    /// This is stored with the record, so that it outlives the record's event.
+    pub(crate) attribution: Attribution,
     /// The size of its value before; `None` if it did not exist. Only known in a cluster with a history.
     pub(crate) replaced_bytes: Option<usize>,
 }
@@ -77,7 +81,10 @@ impl ChangedKeys {
     /// Adds a change that follows those that are here.
     pub(crate) fn add(&mut self, key: Key, change: Change) {
         match self.0.entry(key) {
-            Entry::Occupied(earlier) => earlier.into_mut().record = change.record,
+            Entry::Occupied(mut earlier) => {
+                let replaced_bytes = earlier.get().replaced_bytes;
+                *earlier.get_mut() = Change { replaced_bytes, ..change };
+            }
             Entry::Vacant(place) => drop(place.insert(change)),
         }
     }

@@ -10,7 +10,9 @@ use postcard::{DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
 use vaultdb_kv::transaction::ReadPoint;
-use vaultdb_kv::{AuthorName, BlobId, Key, LeaseId, LeaseTerms, ListItem, Revision, Value, Versioned};
+use vaultdb_kv::{
+    Attribution, AuthorName, BlobId, Key, LeaseId, LeaseTerms, ListItem, Note, Revision, Value, Versioned,
+};
 
 /// What an event takes on disk besides keys and values, roughly.
 const EVENT_OVERHEAD_BYTES: usize = 40;
@@ -88,7 +90,7 @@ impl Header {
 
     pub(crate) fn list_item<'a>(&self, key: &'a [u8], value: &'a [u8]) -> ListItem<'a> {
         let Self { position: Position { revision, .. }, created, version, lease } = *self;
-        ListItem { key, value: Some(value), revision, created, version, lease }
+        ListItem { key, value: Some(value), revision, created, version, lease, attribution: &[] }
     }
 }
 
@@ -230,30 +232,33 @@ pub(crate) struct Event {
     pub(crate) time_ms: u64,
     /// The value of [`HistoryState::written_bytes`] before this event. It never falls, so it can be searched by bisection.
     pub(crate) offset_bytes: u64,
-    /// Only the first event of a revision has an author.
+    /// Only the first event of a revision has an author and a note.
     pub(crate) author: Option<AuthorName>,
+    pub(crate) note: Option<Note>,
     /// See [`KeyEvent::new_lease`](vaultdb_kv::KeyEvent::new_lease).
     pub(crate) new_lease: Option<Box<LeaseTerms>>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct EncodedEvent<K = Key, R = Record, P = Box<Record>, A = AuthorName, L = Box<LeaseTerms>>(
+struct EncodedEvent<K = Key, R = Record, P = Box<Record>, A = AuthorName, L = Box<LeaseTerms>, N = Note>(
     K,
     R,
-    PreviousAndExtras<P, A, L>,
+    PreviousAndExtras<P, A, L, N>,
     u64,
     u64,
 );
 
 /// postcard encodes the first three variants like [`Previous`], which is what the cluster versions before 5 have.
 #[derive(Serialize, Deserialize)]
-enum PreviousAndExtras<R, A, L> {
+enum PreviousAndExtras<R, A, L, N> {
     None,
     At(Position),
     Copy(R),
     Authored(Previous<R>, A),
     /// Only cluster version 7 and later ones have this variant.
     WithLease(Previous<R>, Option<A>, L),
+    /// Only cluster version 8 and later ones have this variant.
+    Noted(Previous<R>, Option<A>, Option<L>, N),
 }
 
 impl Serialize for Event {
@@ -263,10 +268,11 @@ impl Serialize for Event {
             Previous::At(position) => (PreviousAndExtras::At(*position), Previous::At(*position)),
             Previous::Copy(old) => (PreviousAndExtras::Copy(old), Previous::Copy(old)),
         };
-        let all = match (&self.author, &self.new_lease) {
-            (None, None) => plain,
-            (Some(author), None) => PreviousAndExtras::Authored(previous, author),
-            (author, Some(terms)) => PreviousAndExtras::WithLease(previous, author.as_ref(), terms),
+        let all = match (self.author.as_ref(), self.new_lease.as_ref(), &self.note) {
+            (None, None, None) => plain,
+            (Some(author), None, None) => PreviousAndExtras::Authored(previous, author),
+            (author, Some(terms), None) => PreviousAndExtras::WithLease(previous, author, terms),
+            (author, terms, Some(note)) => PreviousAndExtras::Noted(previous, author, terms, note),
         };
         EncodedEvent(&self.key, &self.record, all, self.time_ms, self.offset_bytes).serialize(serializer)
     }
@@ -274,14 +280,15 @@ impl Serialize for Event {
 
 impl From<EncodedEvent> for Event {
     fn from(EncodedEvent(key, record, all, time_ms, offset_bytes): EncodedEvent) -> Self {
-        let (previous, author, new_lease) = match all {
-            PreviousAndExtras::None => (Previous::None, None, None),
-            PreviousAndExtras::At(position) => (Previous::At(position), None, None),
-            PreviousAndExtras::Copy(old) => (Previous::Copy(old), None, None),
-            PreviousAndExtras::Authored(previous, author) => (previous, Some(author), None),
-            PreviousAndExtras::WithLease(previous, author, terms) => (previous, author, Some(terms)),
+        let (previous, author, new_lease, note) = match all {
+            PreviousAndExtras::None => (Previous::None, None, None, None),
+            PreviousAndExtras::At(position) => (Previous::At(position), None, None, None),
+            PreviousAndExtras::Copy(old) => (Previous::Copy(old), None, None, None),
+            PreviousAndExtras::Authored(previous, author) => (previous, Some(author), None, None),
+            PreviousAndExtras::WithLease(previous, author, terms) => (previous, author, Some(terms), None),
+            PreviousAndExtras::Noted(previous, author, terms, note) => (previous, author, terms, Some(note)),
         };
-        Self { key, record, previous, time_ms, offset_bytes, author, new_lease }
+        Self { key, record, previous, time_ms, offset_bytes, author, note, new_lease }
     }
 }
 
@@ -291,8 +298,14 @@ impl Event {
         encoded: &[u8],
     ) -> Result<(Position, &[u8]), DeserializerError<UnexpectedEnd, Infallible>> {
         type Terms<'e> = (LeaseId, u64, Option<&'e [u8]>);
-        type Borrowed<'e> =
-            EncodedEvent<&'e [u8], EncodedRecord<&'e [u8]>, EncodedRecord<&'e [u8]>, &'e [u8], Terms<'e>>;
+        type Borrowed<'e> = EncodedEvent<
+            &'e [u8],
+            EncodedRecord<&'e [u8]>,
+            EncodedRecord<&'e [u8]>,
+            &'e [u8],
+            Terms<'e>,
+            &'e [u8],
+        >;
         let (EncodedEvent(_, EncodedRecord(position, ..), ..), rest) =
             postcard::take_from_bytes::<Borrowed<'_>>(encoded)?;
         Ok((position, rest))
@@ -300,6 +313,11 @@ impl Event {
 
     pub(crate) fn position(&self) -> Position {
         self.record.header.position
+    }
+
+    /// Returns the attribution of the revision, if this is its first event.
+    pub(crate) fn attribution(&self) -> Attribution {
+        Attribution { time_ms: self.time_ms, author: self.author.clone(), note: self.note.clone() }
     }
 
     /// Returns the size of the event with its own value, even if that is a blob.
@@ -311,9 +329,10 @@ impl Event {
     pub(crate) fn inline_bytes(&self) -> usize {
         let copied = if let Previous::Copy(old) = &self.previous { old.value.inline_len() } else { 0 };
         let author = self.author.as_ref().map_or(0, |author| author.as_str().len());
+        let note = self.note.as_ref().map_or(0, |note| note.as_str().len());
         let lease = self.new_lease.as_deref().map_or(0, LeaseTerms::bytes);
         let content = self.key.as_bytes().len() + self.record.value.inline_len();
-        EVENT_OVERHEAD_BYTES + content + copied + author + lease
+        EVENT_OVERHEAD_BYTES + content + copied + author + note + lease
     }
 }
 

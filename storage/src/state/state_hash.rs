@@ -102,6 +102,10 @@ impl StateHash {
                 self.add(&now_ms.to_le_bytes());
                 self.add_token(token);
             }
+            Command::ReplaceToken { token, now_ms, overlap_ms } => {
+                self.add_numbers([*now_ms, *overlap_ms]);
+                self.add_token(token);
+            }
             Command::RevokeToken { name } => self.add(name.as_bytes()),
             Command::ChangeUsers(change) => self.add(&encoded(change)),
             Command::Follow(command) => self.add(&encoded(command)),
@@ -112,6 +116,10 @@ impl StateHash {
             }
             // The author is left out, because the outcome already shows whether it had the rights.
             Command::Authored { command, .. } => self.add_command(command),
+            Command::Noted { note, command } => {
+                self.add(note.as_str().as_bytes());
+                self.add_command(command);
+            }
             Command::NoteTime { unix_ms } => self.add(&unix_ms.to_le_bytes()),
             Command::Compact { revision } | Command::ExpireHistory { revision } => {
                 self.add(&revision.to_le_bytes())
@@ -197,8 +205,11 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::AdvanceRevision { .. } => (7, 1),
             Command::RaiseVersion { .. } => (8, 1),
             Command::CreateToken { .. } => (9, 1),
+            Command::ReplaceToken { .. } => (9, 2),
             Command::RevokeToken { .. } => (10, 1),
-            Command::Timed { .. } | Command::Authored { .. } => unreachable!("the command is bare"),
+            Command::Timed { .. } | Command::Authored { .. } | Command::Noted { .. } => {
+                unreachable!("the command is bare")
+            }
             Command::Compact { .. } => (12, 1),
             Command::ExpireHistory { .. } => (12, 2),
             Command::SetEtcdAddress { .. } => (13, 2),

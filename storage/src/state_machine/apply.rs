@@ -112,6 +112,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         let first_event = self.keys.events.len();
         self.keys.copied_bytes = 0;
         self.keys.author = None;
+        self.keys.note = None;
         let response = self.apply(op)?;
 
         // The replicas compare this hash to notice that their states differ.
@@ -176,6 +177,9 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             Command::CreateToken { token, now_ms } => {
                 ApplyResult::Token(self.tokens().create(token, *now_ms))
             }
+            Command::ReplaceToken { token, now_ms, overlap_ms } => {
+                ApplyResult::Token(self.tokens().replace(token, *now_ms, *overlap_ms))
+            }
             Command::RevokeToken { name } => ApplyResult::Token(self.tokens().revoke(name)),
             Command::ChangeUsers(change) => ApplyResult::Users(self.tokens().change_users(change)),
             Command::Timed { unix_ms, command } => {
@@ -191,6 +195,10 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 self.last_author.take_if(|(last, _)| *last != author);
                 let (_, name) = self.last_author.get_or_insert_with(|| (author, author.name(tokens)));
                 self.keys.author.clone_from(name);
+                return self.apply_command(command);
+            }
+            Command::Noted { note, command } => {
+                self.keys.note = Some(note.clone());
                 return self.apply_command(command);
             }
             Command::NoteTime { unix_ms } => {

@@ -23,7 +23,7 @@ pub(super) fn flip_state(state: &StoreState) -> Result<(), StorageError> {
         value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
         let replaced_bytes = Some(value.len());
         let record = Some(Record { header, value: Content::Inline(value.into()) });
-        data.add(copy_key(key)?, Change { record, replaced_bytes });
+        data.add(copy_key(key)?, Change { record, attribution: Default::default(), replaced_bytes });
         Ok(false)
     })?;
     let changes = Changes {

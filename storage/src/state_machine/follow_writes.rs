@@ -8,7 +8,7 @@ use vaultdb_kv::follow::{
     CopyProgress, CredentialChange, CredentialReport, Credentials, FollowCommand, FollowOutcome, FollowState,
     FollowStep, Following, KeyChange, Pause, Source, SourceLease, Staging, StagingKind, TakenCredentials,
 };
-use vaultdb_kv::{version, KeyBounds, KeySet, Lease, LeaseState, LeaseTerms, Revision};
+use vaultdb_kv::{version, Attribution, KeyBounds, KeySet, Lease, LeaseState, LeaseTerms, Revision};
 
 use super::key_writes::KeyWrites;
 use super::source_changes::{self, LargeWrite};
@@ -269,7 +269,7 @@ impl FollowWrites<'_, '_, '_> {
                 return write.add_events(batch);
             }
             for change in batch {
-                write.add_copied(change, copied_records)?;
+                write.add_copied(change, Attribution::default(), copied_records)?;
                 copied_records += 1;
             }
             Ok(())

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    failpoint, Applied, ApplyResult, AuthorName, Difference, HistorySpan, IdempotencyKey, Interest, Key,
-    KeyBounds, KeyEvent, KeyEvents, KeySet, LeaseId, ListItem, Refusal, Revision, Versioned,
+    failpoint, Applied, ApplyResult, Difference, HistorySpan, IdempotencyKey, Interest, Key, KeyBounds,
+    KeyEvent, KeyEvents, KeySet, LeaseId, ListItem, Refusal, Revision, Versioned,
 };
 
 use super::store_state::StoreState;
@@ -22,7 +22,7 @@ use crate::history::reader::{Reader, ScanProgress, StoredKey};
 use crate::history::value_batch::ValueBatch;
 use crate::history::{cleanup, diff, events, versions};
 use crate::state::leases::LeaseKeyRange;
-use crate::state::record::{Header, HistoryState, Position};
+use crate::state::record::{Header, HistoryState};
 use crate::state::size::Size;
 use crate::state::timeline::{Timeline, UnsafeTime};
 use crate::types::Lookup;
@@ -284,8 +284,8 @@ impl<'s> History<'s> {
         self.state.watched(diff::diff(&self.reader, keys, [from, to], items_max))
     }
 
-    /// Returns the changes of a key up to a revision, newest first and at most `items_max` or 4 MiB, and whether there are more. The last
-    /// change may be older than the history, and then has the time 0.
+    /// Returns the changes of a key up to a revision, newest first and at most `items_max` or 4 MiB, and whether there are more. Each
+    /// has its attribution. That is unknown for a change that is older than the history and has been replaced.
     pub fn versions(
         &self,
         key: &Key,
@@ -294,15 +294,6 @@ impl<'s> History<'s> {
     ) -> Result<(Vec<KeyEvent>, bool), ReadFailure> {
         self.span().check(until)?;
         self.state.watched(versions::read(&self.reader, key, until, items_max))
-    }
-
-    /// Returns who has made a revision, if the history knows that.
-    pub fn author(&self, revision: Revision) -> Result<Option<AuthorName>, ReadFailure> {
-        if revision < self.span().oldest {
-            return Ok(None);
-        }
-        let first = self.reader.engine()?.event(Position::first_of(revision), self.reader.may_wait);
-        Ok(self.state.watched(first)?.and_then(|event| event.author))
     }
 
     /// Returns the newest of these revisions that pass the filter, and the revisions that are left to read. A page has bounded work,

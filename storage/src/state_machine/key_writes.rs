@@ -6,8 +6,8 @@ use std::mem::take;
 
 use vaultdb_kv::transaction::{Plan, PlannedWrite, Txn};
 use vaultdb_kv::{
-    failpoint, version, ApplyResult, AuthorName, HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal,
-    Revision, Value,
+    failpoint, version, ApplyResult, Attribution, AuthorName, HistorySpan, Key, KeyBounds, KeySet, LeaseId,
+    Note, Refusal, Revision, Value,
 };
 
 use super::key_selection::KeySelection;
@@ -42,8 +42,11 @@ pub(super) struct KeyWrites<'s> {
     /// The indexes of the events whose copy of the replaced value did not fit into memory, in ascending order. They get the copy when they
     /// are written to files, which ends the batch.
     pub(super) incomplete: Vec<usize>,
-    /// The author of the current entry. The first event of the next revision takes it.
+    /// The author and the note of the current entry. The next revision takes them.
     pub(super) author: Option<AuthorName>,
+    pub(super) note: Option<Note>,
+    /// The attribution of the revision of the last event.
+    attribution: Attribution,
     /// The position of the last event.
     last: Option<Position>,
     /// The size limits for values and transactions. An engine in memory has none.
@@ -70,6 +73,8 @@ impl<'s> KeyWrites<'s> {
             copied_bytes: 0,
             incomplete: Vec::new(),
             author: None,
+            note: None,
+            attribution: Attribution::default(),
             last: None,
             thresholds: matches!(overlay.stored.engine, EngineHandle::Disk(_)).then_some(thresholds),
             overlay,
@@ -225,7 +230,10 @@ impl<'s> KeyWrites<'s> {
         if self.history.is_none() {
             let header = Header::plain(self.revision);
             let record = value.map(|value| Record { header, value: Content::Inline(value.clone()) });
-            self.overlay.data.add(key.clone(), Change { record, replaced_bytes: None });
+            self.overlay.data.add(
+                key.clone(),
+                Change { record, attribution: Attribution::default(), replaced_bytes: None },
+            );
             return Ok(());
         }
         let old = self.overlay.stub(key)?;
@@ -252,8 +260,18 @@ impl<'s> KeyWrites<'s> {
             self.overlay.values.set(record.header.position, value.cloned());
         }
         let replaced_bytes = existing_bytes(old);
-        self.overlay.data.add(key.clone(), Change { record: Some(record), replaced_bytes });
+        let attribution = self.attribution_of(&record);
+        self.overlay.data.add(key.clone(), Change { record: Some(record), attribution, replaced_bytes });
         Ok(())
+    }
+
+    /// Returns the attribution that is stored with a record of the last event's revision. A tombstone needs none, because it is
+    /// removed with its event.
+    pub(super) fn attribution_of(&self, record: &Record) -> Attribution {
+        match record.header.exists() && self.version >= version::ATTRIBUTION {
+            true => self.attribution.clone(),
+            false => Attribution::default(),
+        }
     }
 
     /// Limits the memory for copies of replaced values. A small write can replace many values, and its events copy the inline ones.
@@ -332,8 +350,12 @@ impl<'s> KeyWrites<'s> {
         let new_lease = self.leases.move_key(key, old_lease, lease).map(|lease| lease.terms.clone().into());
         self.quotas.count(key, existing_bytes(old), value.map(Value::len));
         let HistoryState { time_ms, written_bytes: offset_bytes, .. } = history;
-        let author = self.author.take();
-        let event = Event { key: key.clone(), record, previous, time_ms, offset_bytes, author, new_lease };
+        let (author, note) = (self.author.take(), self.note.take());
+        let event =
+            Event { key: key.clone(), record, previous, time_ms, offset_bytes, author, note, new_lease };
+        if position.index == 0 {
+            self.attribution = event.attribution();
+        }
         history.written_bytes += event.bytes() as u64 + u64::from(kept_bytes);
         history.keys = (history.keys + u64::from(version > 0)).saturating_sub(u64::from(existing.is_some()));
         self.history = Some(history);

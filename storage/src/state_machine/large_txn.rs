@@ -52,7 +52,8 @@ pub(super) fn write_postponed(
     let mut add = |keys: &mut KeyWrites<'_>, event: Event, value: &[u8]| {
         note(&event, value);
         files.take_leased_keys(&mut keys.leases.changes)?;
-        files.add(event, value)
+        let attribution = keys.attribution_of(&event.record);
+        files.add(event, value, &attribution)
     };
     let mut earlier = KeyUnion::default();
     for write in &writes {

@@ -1,8 +1,8 @@
 //! Fills a page of a listing from the records of a scan.
 
-use vaultdb_kv::{KeyBounds, Page, PageFiller, PageRequest};
+use vaultdb_kv::{KeyBounds, ListItem, Page, PageFiller, PageRequest};
 
-use crate::engine::interface::VisitRecord;
+use crate::engine::interface::VisitAttributed;
 use crate::error::ReadFailure;
 use crate::history::value_batch::ValueBatch;
 use crate::state::record::{Content, Position};
@@ -10,28 +10,29 @@ use crate::state::record::{Content, Position};
 /// Fills one page. `scan` gets the bounds and whether to go in reverse. `load` returns the blobs at some positions, in that order.
 pub(super) fn fill_page<V: AsRef<[u8]>>(
     request: &PageRequest,
-    scan: impl Fn(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
+    scan: impl Fn(KeyBounds, bool, VisitAttributed<'_>) -> Result<(), ReadFailure>,
     load: impl Fn(&[Position]) -> Result<Vec<V>, ReadFailure>,
 ) -> Result<Page, ReadFailure> {
     let mut filler = PageFiller::new(request);
     let mut batch = ValueBatch::default();
     while let Some(bounds) = filler.next_range() {
-        scan(bounds, request.query.reverse, &mut |key, header, stored| {
+        scan(bounds, request.query.reverse, &mut |key, header, stored, attribution| {
             if !header.exists() {
                 return Ok(true);
             }
+            let attribution = if request.query.with_attribution { attribution } else { &[] };
             let value = match stored {
                 Content::Blob { .. } if !request.query.needs_value(key) => Content::Inline(&[][..]),
                 Content::Blob { bytes } if request.query.omits_blobs => {
                     return Ok(filler.push_without_blob(
-                        header.list_item(key, &[]),
+                        ListItem { attribution, ..header.list_item(key, &[]) },
                         header.position.into(),
                         bytes,
                     ));
                 }
                 stored => stored,
             };
-            if let Some(item) = batch.add(key, header, value) {
+            if let Some(item) = batch.add(key, header, value, attribution) {
                 return Ok(filler.push(item));
             }
             // The batch is loaded as soon as it may complete the page, so that at most one blob is read in vain.
@@ -72,13 +73,13 @@ mod tests {
 
     /// Returns the page, and the number of values in each batch.
     fn page(store: &Store, request: &PageRequest, blob_from_bytes: usize) -> (Page, Vec<usize>) {
-        let scan = |bounds: KeyBounds, _, visit: VisitRecord<'_>| {
+        let scan = |bounds: KeyBounds, _, visit: VisitAttributed<'_>| {
             for (revision, (key, value)) in (1..).zip(store).filter(|(_, (key, _))| bounds.contains(key)) {
                 let value = match value.len() >= blob_from_bytes {
                     true => Content::Blob { bytes: value.len() as u32 },
                     false => Content::Inline(&value[..]),
                 };
-                if !visit(key, Header::plain(revision), value)? {
+                if !visit(key, Header::plain(revision), value, &[])? {
                     break;
                 }
             }

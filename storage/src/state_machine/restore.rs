@@ -9,7 +9,7 @@ use vaultdb_kv::backup::{BackupHeader, Piece, RestoreStep};
 use vaultdb_kv::follow::{FollowState, KeyChange};
 use vaultdb_kv::limits::COPY_KEYS_MAX;
 use vaultdb_kv::settings::ArchiveState;
-use vaultdb_kv::{version, Key, Lease, LeaseId, Revision, Settings};
+use vaultdb_kv::{version, Attribution, Key, Lease, LeaseId, Revision, Settings};
 
 use super::key_writes::KeyWrites;
 use super::overlay::WriteOverlay;
@@ -26,7 +26,7 @@ use crate::types::AppliedState;
 /// Changes are gathered up to this size, because each write creates and syncs files.
 const GATHERED_BYTES_MAX: usize = 16 << 20;
 /// Memory of a gathered change besides its bytes.
-const CHANGE_OVERHEAD_BYTES: usize = 160;
+const CHANGE_OVERHEAD_BYTES: usize = 200;
 /// With fewer leases that may be unused, the end of a segment is not worth a write.
 const MAYBE_UNUSED_MAX: usize = 10_000;
 
@@ -79,7 +79,7 @@ struct Restoration<'s> {
     /// The revision of the backup if no other follows it, else 0. Its events are missing, so no watch may begin there.
     copied_at: Revision,
     /// The last change of each key, if that is not written yet.
-    gathered: BTreeMap<Key, KeyChange>,
+    gathered: BTreeMap<Key, (KeyChange, Attribution)>,
     gathered_bytes: usize,
     /// Leases that came with a segment, or lost a key by it.
     maybe_unused: BTreeSet<LeaseId>,
@@ -130,7 +130,9 @@ impl<'s> Restoration<'s> {
                     let all = first
                         .into_iter()
                         .chain(std::iter::from_fn(|| steps.next_if(is_block)).flat_map(records));
-                    self.copy(all.map(|(key, stored)| KeyChange::put(key, stored)))?;
+                    self.copy(
+                        all.map(|(key, stored, attribution)| (KeyChange::put(key, stored), attribution)),
+                    )?;
                 }
                 Some(RestoreStep::Backup(Piece::End(_))) => break,
                 Some(_) | None => return Err(incomplete()),
@@ -169,20 +171,20 @@ impl<'s> Restoration<'s> {
         self.put_leases(granted)
     }
 
-    fn gather(&mut self, changes: Vec<KeyChange>) -> Result<(), StorageError> {
-        let named = changes.iter().filter_map(KeyChange::lease);
+    fn gather(&mut self, changes: Vec<(KeyChange, Attribution)>) -> Result<(), StorageError> {
+        let named = changes.iter().filter_map(|(change, _)| change.lease());
         let unknown = named.filter(|id| self.state.leases.read().get(*id).is_none());
         let unknown = unknown.map(Lease::of_unknown_terms).collect();
         self.grant(unknown)?;
         let engine = self.state.engine();
-        for change in changes {
+        for (change, attribution) in changes {
             let from = match self.gathered.get(&change.key) {
-                Some(earlier) => earlier.lease(),
+                Some((earlier, _)) => earlier.lease(),
                 None => engine.get()?.record(change.key.as_bytes(), true)?.and_then(|old| old.header.lease),
             };
             self.maybe_unused.extend(from.filter(|id| Some(*id) != change.lease()));
-            self.gathered_bytes += change.bytes() + CHANGE_OVERHEAD_BYTES;
-            self.gathered.insert(change.key.clone(), change);
+            self.gathered_bytes += change.bytes() + attribution.text_bytes() + CHANGE_OVERHEAD_BYTES;
+            self.gathered.insert(change.key.clone(), (change, attribution));
         }
         match self.gathered_bytes >= GATHERED_BYTES_MAX {
             true => self.write_gathered(),
@@ -205,15 +207,18 @@ impl<'s> Restoration<'s> {
     }
 
     /// The changes have different keys. A lease that is unknown has ended while the backup was made.
-    fn copy(&mut self, changes: impl Iterator<Item = KeyChange>) -> Result<(), StorageError> {
+    fn copy(&mut self, changes: impl Iterator<Item = (KeyChange, Attribution)>) -> Result<(), StorageError> {
         let state = self.state;
         let (stored, leases) = (state.published.read().reader(true), state.leases.read());
         let mut keys =
             KeyWrites::new(WriteOverlay::new(&stored, None), &leases, &state.metadata(), state.thresholds, 0);
         keys.history = Some(self.history);
         let mut write = LargeWrite::begin(&mut keys, self.target.revision)?;
-        for change in changes {
-            write.add_copied(&change, self.numbered)?;
+        // A node of an earlier release may still join a cluster of an earlier version, and could not read an attribution.
+        let keeps_attribution = self.target.version >= version::ATTRIBUTION;
+        for (change, attribution) in changes {
+            let attribution = if keeps_attribution { attribution } else { Attribution::default() };
+            write.add_copied(&change, attribution, self.numbered)?;
             let is_large = change.put.is_some_and(|put| put.value.len() >= state.thresholds.blob_bytes_min);
             self.numbered += u64::from(is_large);
         }

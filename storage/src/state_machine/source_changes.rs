@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use vaultdb_kv::follow::{FollowOutcome, KeyChange, Put};
-use vaultdb_kv::{KeyBounds, KeySet, Lease, LeaseState, LeaseTerms, Revision, Ttl, Value};
+use vaultdb_kv::{Attribution, KeyBounds, KeySet, Lease, LeaseState, LeaseTerms, Revision, Ttl, Value};
 
 use super::key_writes::KeyWrites;
 use crate::engine::rocksdb::bulk::BulkWriter;
@@ -176,11 +176,17 @@ impl<'k, 's> LargeWrite<'k, 's> {
         };
         let event = self.keys.next_event(key, value, lease, old, scanned.map(|(_, old)| old))?;
         files.take_leased_keys(&mut self.keys.leases.changes)?;
-        Ok(files.add(event, value.map_or(&[][..], |value| value))?)
+        let attribution = self.keys.attribution_of(&event.record);
+        Ok(files.add(event, value.map_or(&[][..], |value| value), &attribution)?)
     }
 
     /// Replaces or removes a record without an event or a tombstone. `number` counts the records of all copies.
-    pub(super) fn add_copied(&mut self, change: &KeyChange, number: u64) -> Result<(), ReadFailure> {
+    pub(super) fn add_copied(
+        &mut self,
+        change: &KeyChange,
+        attribution: Attribution,
+        number: u64,
+    ) -> Result<(), ReadFailure> {
         self.touch(change);
         let keys = &mut *self.keys;
         let key = &change.key;
@@ -203,7 +209,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
         }
         let Some(files) = &mut self.files else {
             let replaced_bytes = old.map(|old| old.value_bytes as usize);
-            keys.overlay.data.add(key.clone(), Change { record, replaced_bytes });
+            keys.overlay.data.add(key.clone(), Change { record, attribution, replaced_bytes });
             return Ok(());
         };
         files.take_leased_keys(&mut keys.leases.changes)?;
@@ -215,7 +221,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
         if let (Content::Blob { .. }, Some(value)) = (&record.value, value(change)) {
             files.add_value(record.header.position, value)?;
         }
-        Ok(files.add_record(key, &record)?)
+        Ok(files.add_record(key, &record, &attribution)?)
     }
 
     fn touch(&mut self, change: &KeyChange) {

@@ -12,7 +12,7 @@ use vaultdb_kv::{BlobId, KeyBounds, KeySet, Lease, LeaseId, Page, PageRequest, R
 
 use super::page::fill_page;
 use super::store_state::StoreState;
-use crate::engine::interface::{Engine, VisitRecord};
+use crate::engine::interface::VisitAttributed;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::rocksdb::view::RocksView;
 use crate::engine::write_behind::WriteBehindEngine;
@@ -49,7 +49,7 @@ impl Request {
     fn serve(&self, engine: &WriteBehindEngine, view: &RocksView<'_>) {
         match self {
             Request::Page { page, response } => {
-                let scan = |bounds, reverse, visit: VisitRecord<'_>| {
+                let scan = |bounds, reverse, visit: VisitAttributed<'_>| {
                     let scan = |span: &KeyBounds| view.scan_records(span, reverse, visit);
                     engine.for_each_key_span(&bounds, reverse, view.revision, scan)
                 };
@@ -137,9 +137,7 @@ impl View {
             }
             Source::Memory(data) => fill_page::<&[u8]>(
                 request,
-                |bounds, reverse, visit| {
-                    data.scan_records(&bounds, reverse, self.revision..=self.revision, visit)
-                },
+                |bounds, reverse, visit| data.scan_attributed(&bounds, reverse, visit),
                 |positions| Err(StorageError::missing_value(positions[0].revision).into()),
             ),
             Source::History => {
@@ -148,7 +146,19 @@ impl View {
                 fill_page(
                     request,
                     |bounds, reverse, visit| {
-                        reader.scan_records(&KeySet::Range(bounds), self.revision.into(), reverse, visit)
+                        let keys = KeySet::Range(bounds);
+                        reader.scan_records(
+                            &keys,
+                            self.revision.into(),
+                            reverse,
+                            &mut |key, header, value| {
+                                let mut attribution = Vec::new();
+                                if request.query.with_attribution {
+                                    reader.attribution(key, header.position)?.encode(&mut attribution);
+                                }
+                                visit(key, header, value, &attribution)
+                            },
+                        )
                     },
                     |positions| positions.iter().map(|position| reader.blob_value(*position)).collect(),
                 )

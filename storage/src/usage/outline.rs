@@ -49,7 +49,7 @@ impl<'e> Outline<'e> {
         mut visit: impl FnMut(&[u8], Size, u64) -> Result<bool, ReadFailure>,
     ) -> Result<bool, ReadFailure> {
         match &self.source {
-            Source::Disk(view) => view.scan_records(bounds, false, &mut |key, header, value| {
+            Source::Disk(view) => view.scan_records(bounds, false, &mut |key, header, value, _| {
                 let cost_bytes = RECORD_COST_BYTES + (key.len() + value.inline_len()) as u64;
                 visit(key, Size::of(key, header.exists().then(|| value.len())), cost_bytes)
             }),

@@ -245,7 +245,9 @@ fn history_of_an_upgraded_store_begins_with_its_keys() {
             time_ms: 0,
             before: Some(old),
             after: Some(new),
-            new_lease: None
+            new_lease: None,
+            author: None,
+            note: None
         }])
     );
     assert_eq!(store.stats().keys_estimate, 2);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vaultdb_kv::backup::{BackupSummary, Piece, Record, RestoreStep};
 use vaultdb_kv::follow::KeyChange;
-use vaultdb_kv::{KeyBounds, Lease, LeaseId, LeaseTerms, Ttl, Versioned, Versions};
+use vaultdb_kv::{Attribution, KeyBounds, Lease, LeaseId, LeaseTerms, Ttl, Versioned, Versions};
 use vaultdb_storage::{AppliedState, Size};
 
 use crate::common::history::state_at;
@@ -24,12 +24,20 @@ fn target() -> AppliedState {
 }
 
 fn record(number: u64, value: &'static str, lease: i64) -> Record {
-    (key(number), Versioned { lease: LeaseId::new(lease), ..Versioned::new(value.into(), 5) })
+    (
+        key(number),
+        Versioned { lease: LeaseId::new(lease), ..Versioned::new(value.into(), 5) },
+        Attribution::default(),
+    )
 }
 
-fn put(number: u64, value: &'static str, lease: i64) -> KeyChange {
-    let (key, stored) = record(number, value, lease);
-    KeyChange::put(key, stored)
+fn put(number: u64, value: &'static str, lease: i64) -> (KeyChange, Attribution) {
+    let (key, stored, attribution) = record(number, value, lease);
+    (KeyChange::put(key, stored), attribution)
+}
+
+fn delete(number: u64) -> (KeyChange, Attribution) {
+    (KeyChange::delete(key(number), 6), Attribution::default())
 }
 
 fn leases(ids: &[i64]) -> Vec<Lease> {
@@ -42,7 +50,6 @@ fn leases(ids: &[i64]) -> Vec<Lease> {
 fn changes_keep_counts_and_sizes_exact() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = (0..30).map(|block| (0..100).map(|n| record(block * 100 + n, "old", 0)).collect()).collect();
-    let delete = |number| KeyChange::delete(key(number), 6);
     let later = vec![
         RestoreStep::Changes(vec![put(1, "first", 0), delete(2), put(1, "second", 0), delete(9_000)]),
         RestoreStep::Changes(vec![put(5_000, "gone", 0), put(2, "back", 0), delete(3), delete(5_000)]),
@@ -62,10 +69,17 @@ fn large_values_are_stored_apart() {
     let dir = tempfile::tempdir().unwrap();
     let large = |number, seed| (key(number), Versioned::new(noise(seed, 8_000), 5));
     let mut expected: BTreeMap<_, _> = (0..200).map(|number| large(number, number)).collect();
-    let blocks = vec![expected.clone().into_iter().collect()];
+    let blocks = vec![expected
+        .clone()
+        .into_iter()
+        .map(|(key, stored)| (key, stored, Attribution::default()))
+        .collect()];
     let changed: Vec<_> = (150..300).map(|number| large(number, 1_000 + number)).collect();
     expected.extend(changed.clone());
-    let changes = changed.into_iter().map(|(key, stored)| KeyChange::put(key, stored)).collect();
+    let changes = changed
+        .into_iter()
+        .map(|(key, stored)| (KeyChange::put(key, stored), Attribution::default()))
+        .collect();
     let store = open(dir.path());
     store.restore(&target(), steps(blocks, vec![RestoreStep::Changes(changes)]), 1).unwrap();
     assert!(listing_bytes(&store) < 100_000);
@@ -79,7 +93,7 @@ fn leases_follow_their_keys() {
     let blocks = vec![vec![record(1, "", 1), record(2, "", 2), record(3, "", 9)]];
     let later = vec![
         RestoreStep::Leases(leases(&[4, 5])),
-        RestoreStep::Changes(vec![put(1, "", 4), KeyChange::delete(key(2), 6), put(4, "", 8)]),
+        RestoreStep::Changes(vec![put(1, "", 4), delete(2), put(4, "", 8)]),
         RestoreStep::Changes(vec![put(5, "", 2)]),
         RestoreStep::SegmentEnd,
     ];

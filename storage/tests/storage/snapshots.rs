@@ -290,7 +290,9 @@ fn stats_count_keys_bytes_and_cache_hits() {
 #[test]
 fn restored_state_is_durable() {
     let dir = tempfile::tempdir().unwrap();
-    let record = |number: u64, revision| (key(number), Versioned::new(number.to_string().into(), revision));
+    let record = |number: u64, revision| {
+        (key(number), Versioned::new(number.to_string().into(), revision), Default::default())
+    };
     let log_id = LogId { term: 3, index: 100 };
     let membership = Some((log_id, b"m".as_ref().into()));
     let target = AppliedState { log_id: Some(log_id), membership, revision: 70, version: 1 };

@@ -11,7 +11,7 @@ use crate::support::{Cluster, Plan, Request};
 /// Would be an element if the page took it for HTML, and needs escapes in a path.
 const ROLE: &str = "<i>a/b";
 
-fn sign_in(browser: &mut Browser, name: &str, password: &str) {
+pub fn sign_in(browser: &mut Browser, name: &str, password: &str) {
     browser.wait("the page asks", "document.querySelector('#sign-in')?.hidden === false", TEXT);
     for (field, text) in [("#user-name", name), ("#user-password", password)] {
         browser.tab_to(field);
@@ -21,7 +21,7 @@ fn sign_in(browser: &mut Browser, name: &str, password: &str) {
 }
 
 /// Opens the dialog with a button, fills its fields, and confirms it.
-fn change(browser: &mut Browser, button: &str, fields: &[(&str, &str)]) {
+pub fn change(browser: &mut Browser, button: &str, fields: &[(&str, &str)]) {
     browser.click(&if button.starts_with('#') { button.into() } else { format!("[aria-label='{button}']") });
     browser.wait("the dialog is open", "document.querySelector('#account').open", TEXT);
     for (name, value) in fields {

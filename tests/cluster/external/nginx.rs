@@ -13,15 +13,15 @@ use crate::support::{eventually, ports, skip, vaultdb, Cluster};
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-struct Nginx {
+pub struct Nginx {
     process: Child,
-    port: u16,
+    pub port: u16,
     dir: TempDir,
 }
 
 impl Nginx {
     /// `setup` listens on 127.0.0.1:8080. Without nginx, the test is reported as skipped.
-    fn start(setup: &str) -> Option<Self> {
+    pub fn start(setup: &str) -> Option<Self> {
         let (dir, port) = (tempfile::tempdir().unwrap(), ports::free());
         let setup = setup.replace("127.0.0.1:8080", &format!("127.0.0.1:{port}"));
         let paths =

@@ -238,6 +238,7 @@ fn a_node_converts_the_values_of_an_earlier_release() {
         created: 2,
         version: 1,
         lease: None,
+        attribution: &[],
     };
     let mut record = Vec::new();
     encode_record(&item, &mut record);

@@ -226,7 +226,7 @@ fn an_import_writes_only_what_differs_and_prunes_only_its_folder() {
     let before = revision();
     import(&cluster, "--changed --format env", "app/n0=overridden\napp/n0=0\n");
     let file = "n0: 0\nn1: 1\nnew: 2\n";
-    let marks = "  \"app/n0\" = \"0\"\n~ \"app/n1\" = \"1\"\n- \"app/n2\"\n+ \"app/new\" = \"2\"\n";
+    let marks = "YAML\n- app/n1 = 0\n+ app/n1 = 1\n- app/n2 = 0\n+ app/new = 2\nwould import";
     assert!(import(&cluster, &format!("{flags} --dry-run"), file).contains(marks));
     for (flag, code) in [("--prune", 2), ("--prune=app", 1), ("--prune=", 2), ("--prune=app/", 1)] {
         fails(client(&cluster, &["import", "--flatten", flag]).stdin(input(file)), code, &["--prune"]);

@@ -237,7 +237,8 @@ fn a_faulty_pipe_and_a_dry_run_write_nothing() {
         json!(["format", "new", "changed", "equal"].map(|name| &report[name])),
         json!(["env", 1, 1, 1])
     );
-    assert_eq!(report["first"][1], json!({ "key": "b", "value": "0" }));
+    let change = &report["changes"][0];
+    assert_eq!([&change["key"], &change["before"]["value"], &change["after"]["value"]], ["b", "2", "0"]);
     assert_eq!(stream(&cluster), before);
 
     let missing = cluster.dir().join("missing");

@@ -1,6 +1,7 @@
 //! Commands, settings and the API, one subject in each file.
 
 pub mod archive_commands;
+mod authors;
 mod backup_streams;
 mod batched_delete;
 mod bench;
@@ -8,6 +9,7 @@ mod cli;
 mod client_commands;
 mod cluster_secret;
 mod cluster_settings;
+mod deploy;
 pub mod dev;
 mod du;
 mod etcd_alerts;
@@ -20,6 +22,7 @@ mod http_contract;
 mod http_routes;
 mod import_export;
 mod inputs;
+mod layers;
 mod leased_keys;
 mod likely_mistakes;
 mod listing;
@@ -39,6 +42,7 @@ mod saved_keys;
 mod slow_log;
 mod standby;
 pub mod supervisor;
+pub mod team_members;
 mod undo_by_time;
 mod user_commands;
 mod watch_command;

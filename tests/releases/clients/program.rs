@@ -123,7 +123,10 @@ async fn tokens(db: &Cluster) -> Outcome {
     let new = NewToken { name: "app".into(), grants: grants.clone(), ttl: None, ..NewToken::default() };
     let CreatedToken { token, join_token } = db.create_token(&new).await?;
     assert_eq!((token.starts_with("vdb_"), join_token), (true, None::<String>));
-    assert_eq!(db.tokens().await?, [TokenInfo { name: "app".into(), grants, expires_ms: None }]);
+    assert_eq!(
+        db.tokens().await?,
+        [TokenInfo { name: "app".into(), grants, expires_ms: None, overlap_until_ms: None }]
+    );
     db.revoke_token("app").await?;
     assert_eq!(db.status::<Status>().await?.node.id, Some(1));
     Ok(())

@@ -8,7 +8,7 @@ use vaultdb_actors::fairness::{CallerReport, REPORT_PERIOD};
 use vaultdb_actors::process_stats::LinuxStats;
 use vaultdb_actors::{etcd_members, Event, EventSubject, Finding, NodeStatus, EVENTS_MAX};
 use vaultdb_client::CallerLoad;
-use vaultdb_kv::{unix_ms, SlowRequest};
+use vaultdb_kv::{unix_ms, Principal, SlowRequest};
 
 use crate::dashboard::traffic_history::{Samples, TrafficHistory};
 use crate::problem::Problem;
@@ -91,6 +91,14 @@ fn load(CallerReport { name, connections, requests, cost, delayed, refused }: Ca
     CallerLoad { name, connections, requests_per_s, cost_per_s, delayed_per_s, refused_per_s }
 }
 
+/// Gives a caller that is a member its name. Its credential has only its ID, which people would take for the number in a name.
+fn name_member(caller: &mut String, status: &NodeStatus) {
+    let mut members = status.cluster.iter().flat_map(|cluster| &cluster.members).map(|known| &known.member);
+    if let Some(member) = members.find(|member| Principal::Node(member.id).to_string() == *caller) {
+        *caller = format!("member {}", member.name);
+    }
+}
+
 impl Known {
     fn parse(query: Option<&str>) -> Result<Self, Problem> {
         let number = |name| Ok::<_, Problem>(find_number(query, name)?.unwrap_or(0));
@@ -108,6 +116,12 @@ impl<'a> NodeReport<'a> {
         let mut events = worker.node.events().page(known.seq, EVENTS_MAX).events;
         events.drain(..events.len().saturating_sub(REPORT_EVENTS_MAX));
         let events = events.into_iter().map(|event| ReportedEvent { subject: event.subject.clone(), event });
+        let mut callers = Vec::from_iter(worker.shared.edge.callers.report().into_iter().map(load));
+        let mut slow_requests = worker.shared.edge.slow_log.latest();
+        let names = callers.iter_mut().map(|load| &mut load.name);
+        names
+            .chain(slow_requests.iter_mut().map(|slow| &mut slow.caller))
+            .for_each(|name| name_member(name, &status));
         Self {
             node: &worker.shared.options.node_name,
             started_ms: history.started_ms,
@@ -117,8 +131,8 @@ impl<'a> NodeReport<'a> {
                 resident_bytes: LinuxStats::resident_bytes().ok(),
                 disk_free_bytes: status.disk.map(|disk| disk.free_bytes),
                 disk_total_bytes: status.disk.map(|disk| disk.total_bytes),
-                callers: worker.shared.edge.callers.report().into_iter().map(load).collect(),
-                slow_requests: worker.shared.edge.slow_log.latest(),
+                callers,
+                slow_requests,
             },
             traffic: history.since(known.figures_ms),
             findings: status.health.components.iter().flat_map(|part| part.findings.clone()).collect(),

@@ -22,6 +22,7 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/dom.js"),
     include_str!("scripts/format.js"),
     include_str!("scripts/access.js"),
+    include_str!("scripts/rights.js"),
     include_str!("scripts/command.js"),
     include_str!("scripts/tokens.js"),
     include_str!("scripts/cluster_state.js"),
@@ -49,6 +50,7 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/key_watch.js"),
     include_str!("scripts/key_changes.js"),
     include_str!("scripts/key_search.js"),
+    include_str!("scripts/key_table.js"),
     include_str!("scripts/key_folder.js"),
     include_str!("scripts/key_browser.js"),
     include_str!("scripts/treemap.js"),
@@ -59,6 +61,7 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/leases.js"),
     include_str!("scripts/user_dialog.js"),
     include_str!("scripts/users.js"),
+    include_str!("scripts/own_account.js"),
     include_str!("scripts/connection.js"),
     include_str!("scripts/app.js")
 );

@@ -2,10 +2,11 @@
 
 use actix_web::http::header::{HeaderMap, HeaderValue, CONTENT_DISPOSITION};
 use vaultdb_actors::{Backup, Padding};
-use vaultdb_kv::backup::{Protection, FORMAT_HEADER};
+use vaultdb_kv::backup::{BackupFormat, Protection, FORMAT_HEADER};
 use vaultdb_kv::Need;
 
 use crate::problem::{Code, Problem};
+use crate::request::query::find_flag;
 use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Worker};
 
@@ -20,10 +21,12 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
         Some(_) => worker.admit_read(&params)?,
     };
     call.check_can_stream()?;
-    let wants_credentials = wants_credentials(call.http.headers())?;
+    let format = wanted_format(call.http.headers())?;
+    let wants_credentials = format > BackupFormat::V2;
+    let format = if find_flag(call.http.uri().query(), "authors")? { BackupFormat::V4 } else { format };
     let deadline = call.deadline(worker, &params);
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let begun = Backup::begin(&worker.node, freshness, deadline).await;
+    let begun = Backup::begin_in(format, &worker.node, freshness, deadline).await;
     let backup = begun.map_err(|error| Problem::from(error).of_read(freshness.consistency))?;
     let revision = backup.header.revision;
     let content = if call.is_head() {
@@ -45,14 +48,15 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
     Ok(reply.with_header(CONTENT_DISPOSITION, disposition))
 }
 
-fn wants_credentials(headers: &HeaderMap) -> Result<bool, Problem> {
-    let Some(value) = headers.get(FORMAT_HEADER) else { return Ok(true) };
+fn wanted_format(headers: &HeaderMap) -> Result<BackupFormat, Problem> {
+    let Some(value) = headers.get(FORMAT_HEADER) else { return Ok(BackupFormat::NEWEST) };
     match value.to_str().ok().and_then(|text| text.parse::<u8>().ok()) {
-        Some(2) => Ok(false),
-        Some(3..) => Ok(true),
+        Some(2) => Ok(BackupFormat::V2),
+        Some(3) => Ok(BackupFormat::V3),
+        Some(4..) => Ok(BackupFormat::NEWEST),
         _ => Err(Problem::new(
             Code::InvalidParameter,
-            "Vault-Backup-Format must be 3, or 2 for a backup without tokens, users and roles: omit it for a complete backup",
+            "Vault-Backup-Format must be 3 or 4, or 2 for a backup without tokens, users and roles: omit it for a complete backup",
         )),
     }
 }

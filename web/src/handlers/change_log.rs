@@ -53,12 +53,7 @@ fn resolve_since(
     }
 }
 
-fn describe(RevisionSummary { revision, time_ms, author, keys, count }: RevisionSummary) -> LogEntry {
-    LogEntry {
-        revision,
-        time_ms: (time_ms > 0).then_some(time_ms),
-        author: author.map(|name| name.as_str().to_owned()),
-        keys: keys.into_iter().map(|(key, deleted)| ChangedKey { key: key.into(), deleted }).collect(),
-        count,
-    }
+fn describe(RevisionSummary { revision, attribution, keys, count }: RevisionSummary) -> LogEntry {
+    let keys = keys.into_iter().map(|(key, deleted)| ChangedKey { key: key.into(), deleted }).collect();
+    LogEntry { keys, count, ..LogEntry::empty(revision, &attribution) }
 }

@@ -1,9 +1,9 @@
 //! `GET /v1/history`: the versions of one key, newest first.
 
 use percent_encoding::{percent_encode, NON_ALPHANUMERIC};
-use vaultdb_actors::{History, ReadFailure};
+use vaultdb_actors::History;
 use vaultdb_client::{KeyHistory, KeyVersion};
-use vaultdb_kv::{KeyEvent, Need, Revision};
+use vaultdb_kv::{Need, Revision};
 
 use crate::problem::Problem;
 use crate::request::query::{find_key, find_number};
@@ -23,8 +23,7 @@ pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply
     let read = move |history: &History<'_>| {
         let span = history.span();
         let (events, has_more) = history.versions(&wanted, until.min(span.current), limit)?;
-        let versions = events.into_iter().map(|event| describe(history, event));
-        Ok((span, versions.collect::<Result<Vec<_>, _>>()?, has_more))
+        Ok((span, Vec::from_iter(events.into_iter().map(KeyVersion::from)), has_more))
     };
     let ((span, versions, has_more), consistency) = call.read_history(worker, &params, read).await?;
     let next = versions.last().filter(|_| has_more).map(|last| {
@@ -41,17 +40,4 @@ pub(super) fn find_limit(query: Option<&str>) -> Result<usize, Problem> {
         Ok(limit @ 1..=VERSIONS_MAX) => Ok(limit),
         _ => Err(Problem::parameter("limit", format!("must be from 1 to {VERSIONS_MAX}"))),
     }
-}
-
-fn describe(
-    history: &History<'_>,
-    KeyEvent { revision, time_ms, after, .. }: KeyEvent,
-) -> Result<KeyVersion, ReadFailure> {
-    let author = history.author(revision)?.map(|name| name.as_str().to_owned());
-    Ok(KeyVersion {
-        revision,
-        time_ms: (time_ms > 0).then_some(time_ms),
-        state: after.map(Into::into),
-        author,
-    })
 }

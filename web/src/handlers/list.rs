@@ -32,9 +32,10 @@ async fn answer(worker: &Worker, call: Call<'_>, list: ListParams) -> Result<Rep
     }
 }
 
-/// A listing needs the right to read its whole range. A search leaves out the keys that the caller may not read.
+/// A listing needs the right to read its whole range. A search and a listing of folders leave out the keys that the caller
+/// may not read. A folder then appears only if it has a readable key.
 fn apply_rights(caller: &Caller, mut query: ListQuery) -> Result<ListQuery, Problem> {
-    if query.search.is_none() {
+    if query.search.is_none() && query.separator.is_none() {
         caller.check_listing(&query)?;
     } else if let Some(bounds) = query.bounds(None) {
         query.within = Some(caller.readable_parts(&bounds)?.into());

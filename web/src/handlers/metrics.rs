@@ -9,7 +9,7 @@ use vaultdb_actors::{
     IntegrityStatus, MemoryBudget, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats,
     WorkerHandle, WriteTimes,
 };
-use vaultdb_edge::exposition::{write_backup, write_quotas, Page, Seconds};
+use vaultdb_edge::exposition::{identified, write_backup, write_quotas, write_tokens, Page, Seconds};
 use vaultdb_edge::Caller;
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::{unix_ms, DiskPlan, DiskState, Health, MemberRole};
@@ -43,7 +43,9 @@ pub(crate) async fn metrics(worker: &Worker, caller: &Caller) -> Reply {
     if let Some(backup) = &status.backup {
         write_backup(&mut page, backup);
     }
-    write_quotas(&mut page, &worker.node, caller.clone()).await;
+    let caller = identified(&worker.node, caller.clone()).await;
+    write_quotas(&mut page, &worker.node, &caller).await;
+    write_tokens(&mut page, &worker.node, &caller);
     write_components(&mut page, &status.health.components);
     write_events(&mut page, &worker.node.events().counts());
     write_watches(&mut page, watch_stats(&worker.node));

@@ -3,6 +3,7 @@
 mod admin_request;
 pub(crate) mod backup;
 mod body;
+pub(crate) mod caller;
 pub(crate) mod change_log;
 pub(crate) mod copy;
 pub(crate) mod early_ack;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the secret of a token, and the key of its certificate, are only in the answer that creates it.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use actix_web::dev::Payload;
@@ -14,7 +15,7 @@ use vaultdb_kv::limits::TOKENS_MAX;
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::text::without_tokens;
 use vaultdb_kv::units::parse_duration;
-use vaultdb_kv::{unix_ms, Grants, JoinToken, Revision, Token, TokenOutcome};
+use vaultdb_kv::{unix_ms, Grants, JoinToken, Revision, Token, TokenOutcome, Tokens};
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
@@ -26,6 +27,8 @@ use crate::worker::{Call, Worker};
 
 /// Join tokens are made for one start of a node.
 const JOIN_TTL_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
+/// A replaced token stays valid for this long, so that its clients can get the new one.
+const OVERLAP_DEFAULT: Duration = Duration::from_secs(60 * 60);
 
 /// Body of `POST /v1/tokens`.
 #[derive(Debug, Deserialize)]
@@ -54,6 +57,10 @@ struct TokenBody {
     /// A `*` in a prefix is meant as that character.
     #[serde(default)]
     literal: bool,
+    /// The token takes the name of an existing one.
+    #[serde(default)]
+    replace: bool,
+    overlap: Option<DurationText>,
 }
 
 #[derive(Serialize)]
@@ -76,24 +83,61 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let text = token_text(&secret);
     let body: TokenBody = parse(&request.body)?;
     let wants_certificate = body.certificate;
-    let token = new_token(body, token_hash(&text), unix_ms())?;
+    let overlap = overlap_of(&body)?;
+    let mut token = new_token(body, token_hash(&text), unix_ms())?;
+    if overlap.is_some() {
+        inherit(&mut token, &*tokens::read(&worker.node, request.deadline).await?)?;
+    }
     // First, so that a failure leaves no token behind.
     let certificate = wants_certificate.then(|| issue(worker, &token)).transpose()?;
     let Token { name, grants, expires_ms, .. } = token.clone();
     note_names(call.http, vec![name.clone()]);
-    let (outcome, revision) =
-        tokens::create(&call.writer(worker), token, request.deadline).await.map_err(|error| {
-            let mut problem = Problem::from(error);
-            if problem.applied == Some(Effect::Unknown) {
-                problem.detail.to_mut().push_str("; revoke the token before you create it again");
-            }
-            problem
-        })?;
+    let writer = call.writer(worker);
+    let (done, advice) = match overlap {
+        None => (
+            tokens::create(&writer, token, request.deadline).await,
+            "; revoke the token before you create it again",
+        ),
+        Some(overlap) => {
+            (tokens::replace(&writer, token, overlap, request.deadline).await, "; replace the token again")
+        }
+    };
+    let (outcome, revision) = done.map_err(|error| {
+        let mut problem = Problem::from(error);
+        if problem.applied == Some(Effect::Unknown) {
+            problem.detail.to_mut().push_str(advice);
+        }
+        problem
+    })?;
     check(outcome, &name)?;
     let join_token = JoinToken { authority_pin: *authority_pin, token: text.clone() };
     let join_token = grants.join.then(|| join_token.to_string());
     let created = Created { name: &name, token: &text, join_token, certificate, expires_ms, revision };
     Ok(Reply::json(&created).at(revision))
+}
+
+/// Returns for how long the old token stays valid, or `None` if the request replaces none.
+fn overlap_of(body: &TokenBody) -> Result<Option<Duration>, Problem> {
+    match (&body.overlap, body.replace) {
+        (None, replace) => Ok(replace.then_some(OVERLAP_DEFAULT)),
+        (Some(_), false) => Err(Problem::parameter("overlap", "needs replace")),
+        (Some(text), true) => {
+            parse_duration(&text.0).map(Some).map_err(|reason| Problem::parameter("overlap", reason))
+        }
+    }
+}
+
+/// Gives a token without grants those of the token that it replaces.
+fn inherit(token: &mut Token, known: &Tokens) -> Result<(), Problem> {
+    let Some(old) = known.named(&token.name) else { return check(TokenOutcome::NotFound, &token.name) };
+    // The lifetime of the old token is not stored, and the new one must not get an endless one by accident.
+    if old.expires_ms.is_some() && token.expires_ms.is_none() {
+        return Err(Problem::parameter("ttl", "is required, because the old token expires"));
+    }
+    if token.grants == Grants::default() {
+        token.grants.clone_from(&old.grants);
+    }
+    Ok(())
 }
 
 fn issue(worker: &Worker, token: &Token) -> Result<ClientCertificate, Problem> {
@@ -143,11 +187,17 @@ fn prefixes(
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     security(worker)?;
     let (revision, consistency) = call.read_barrier(worker).await?;
-    let tokens = tokens::list(&worker.node);
-    let tokens = tokens.iter().map(|token| TokenInfo {
+    let known = tokens::known(&worker.node);
+    let (mut overlaps, now_ms) = (HashMap::<&str, Option<u64>>::new(), unix_ms());
+    for old in known.replaced().filter(|old| old.is_valid(now_ms)) {
+        let until_ms = overlaps.entry(&old.name).or_default();
+        *until_ms = old.expires_ms.max(*until_ms);
+    }
+    let tokens = known.list().into_iter().map(|token| TokenInfo {
         name: token.name.clone(),
         grants: token.grants.clone(),
         expires_ms: token.expires_ms,
+        overlap_until_ms: overlaps.get(token.name.as_str()).copied().flatten(),
     });
     Ok(Reply::json_field("tokens", Vec::from_iter(tokens)).at(revision).of_read(consistency))
 }
@@ -169,7 +219,7 @@ fn check(outcome: TokenOutcome, name: &str) -> Result<(), Problem> {
         TokenOutcome::Created | TokenOutcome::Revoked => Ok(()),
         TokenOutcome::NameTaken => {
             let detail = format!(
-                "a token or user {name} already exists: revoke or delete it first, or choose another name"
+                "a token or user {name} already exists: replace or remove it, or choose another name"
             );
             Err(Problem::new(Code::Conflict, detail))
         }

@@ -15,7 +15,7 @@ use vaultdb_actors::users;
 use vaultdb_client::{Permission, RoleInfo, UserInfo};
 use vaultdb_edge::{audit_name, user_rules};
 use vaultdb_kv::users::{PasswordHash, Role, User, UserChange, UserOutcome, Users};
-use vaultdb_kv::ReadError;
+use vaultdb_kv::{Need, ReadError, Session};
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
@@ -54,6 +54,8 @@ struct PasswordBody {
     /// Required, so that only an explicit `null` removes a password.
     #[serde(deserialize_with = "Option::deserialize")]
     password: Option<String>,
+    /// Users who are not admins need this to change their own password.
+    current_password: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -79,15 +81,43 @@ pub(crate) async fn sign_in(worker: &Worker, call: Call<'_>, payload: Payload) -
     }
     let SignInBody { name, password } = parse(&body)?;
     note_names(call.http, vec![audit_name(name.as_bytes())]);
+    match open_session(worker, call, &name, password, deadline).await? {
+        Some(token) => Ok(Reply::json(&json!({ "token": token }))),
+        None => Err(Problem::new(Code::Unauthenticated, "the name or the password is wrong")),
+    }
+}
+
+/// Returns `None` if the name or the password is wrong.
+async fn open_session(
+    worker: &Worker,
+    call: Call<'_>,
+    name: &str,
+    password: String,
+    deadline: Instant,
+) -> Result<Option<String>, Problem> {
     let client = call.http.peer_addr().unwrap_or(worker.shared.own_address).ip();
-    match users::sign_in(&worker.node, client, &name, password, deadline).await {
-        Ok(Some(token)) => Ok(Reply::json(&json!({ "token": token }))),
-        Ok(None) => Err(Problem::new(Code::Unauthenticated, "the name or the password is wrong")),
-        Err(ReadError::Overloaded) => Err(Problem::new(
+    users::sign_in(&worker.node, client, name, password, deadline).await.map_err(|error| match error {
+        ReadError::Overloaded => Problem::new(
             Code::Overloaded,
             "too many passwords are wrong or wait for their check: try again soon",
-        )),
-        Err(error) => Err(error.into()),
+        ),
+        error => error.into(),
+    })
+}
+
+/// `DELETE /v1/sessions` ends the session with which it is sent.
+pub(crate) async fn sign_out(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    let request = AdminRequest::read(worker, &call, payload).await?;
+    let Some(Session { user, id, .. }) = call.caller.session() else {
+        let detail = "the request has no session: only a sign-in with a password begins one. An admin can revoke a token";
+        return Err(Problem::new(Code::Conflict, detail));
+    };
+    // The change has no author, so that it also succeeds if the user loses a permission meanwhile.
+    match users::change(&worker.node, UserChange::EndSession { name: user, id }, request.deadline).await? {
+        (UserOutcome::Done | UserOutcome::UserNotFound, revision) => {
+            Ok(Reply::json(&json!({ "revision": revision })).at(revision))
+        }
+        (outcome, _) => Err(refusal(outcome)),
     }
 }
 
@@ -119,6 +149,9 @@ pub(crate) async fn role(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
 
 /// `POST` and `DELETE` on all routes of users and roles.
 pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    if call.route == Route::UserPassword {
+        call.caller.check(&user_rules::need_to_see_user(call.caller, &name_in_path(call)?))?;
+    }
     require_security(worker)?;
     let request = AdminRequest::read(worker, &call, payload).await?;
     let change = parse_change(worker, call, &request).await?;
@@ -148,7 +181,13 @@ async fn parse_change(
         }
         Route::User => UserChange::DeleteUser { name },
         Route::UserPassword => {
-            let PasswordBody { password } = parse(body)?;
+            let PasswordBody { password, current_password } = parse(body)?;
+            if password.is_none() {
+                call.caller.check(&Need::Admin)?;
+            }
+            if current_password.is_some() || !call.caller.may(&Need::Admin) {
+                check_current_password(worker, call, &name, current_password, *deadline).await?;
+            }
             UserChange::SetPassword { name, password: hash(worker, call, password, *deadline).await? }
         }
         Route::UserGrant => UserChange::GrantRole { user: name, role: parse::<RoleOfUserBody>(body)?.role },
@@ -159,6 +198,21 @@ async fn parse_change(
         Route::RoleRevoke => parse::<PermissionBody>(body)?.revoke(name)?,
         _ => return Err(Problem::new(Code::Internal, "the route does not change users")),
     })
+}
+
+/// Whoever has only stolen a session must not be able to take the account over. The guesses count like those of a sign-in.
+async fn check_current_password(
+    worker: &Worker,
+    call: Call<'_>,
+    name: &str,
+    password: Option<String>,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let missing =
+        "to change your own password, also give current_password. With `vaultdb`, sign in with --user";
+    let password = password.ok_or_else(|| Problem::new(Code::Forbidden, missing))?;
+    let session = open_session(worker, call, name, password, deadline).await?;
+    session.map(drop).ok_or_else(|| Problem::new(Code::Forbidden, "the current password is wrong"))
 }
 
 async fn hash(

@@ -13,18 +13,19 @@ use actix_web::http::StatusCode;
 use actix_web::HttpRequest;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
+use tokio::task::yield_now;
 use tokio::time::timeout;
 use vaultdb_actors::{watch_stats, LagCheck, Watch, WatchRequest};
 use vaultdb_edge::Caller;
-use vaultdb_kv::{Consistency, Need, ReadError, Revision};
+use vaultdb_kv::{Consistency, KeyBounds, KeySet, Need, ReadError, Revision};
 
 use crate::handlers::events::{last_event_id, GREETING, HEARTBEAT};
 use crate::problem::{Code, Problem};
 use crate::request::query::find_number;
-use crate::request::watch_query::parse_watch;
+use crate::request::watch_query::{parse_watch, several_prefixes};
 use crate::response::reply::{Content, Media, Reply};
 use crate::response::unsent_answers::{UnsentBody, PIECE_BYTES};
-use crate::response::watch_events;
+use crate::response::watch_events::{self, Encoder};
 use crate::route::Route;
 use crate::worker::{Call, Worker};
 
@@ -37,10 +38,10 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, 
     let params = call.params()?;
     let query = call.http.uri().query();
     let last_id = last_event_id(call.http.headers())?;
-    let request = parse_watch(query, last_id)?;
+    let prefixes = several_prefixes(query)?;
+    let request = parse_watch(query, &prefixes, last_id)?;
     let until = find_number(query, "until")?.unwrap_or(Revision::MAX);
-    call.caller.check(&Need::read(&request.keys))?;
-    call.caller.depend_on_reading(request.keys.clone());
+    check_rights(call.caller, &request.keys, &prefixes)?;
     let _permit = worker.admit_read(&params)?;
     let deadline = call.deadline(worker, &params);
     if let Some(start) = request.start {
@@ -51,7 +52,7 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, 
         worker.node.shared_read_barrier(level.into(), deadline).await?;
         refuse_foreign(start - 1, last_id.is_some(), worker.node.revision())?;
     }
-    let with_before = request.with_before;
+    let encoder = Encoder::new(request.with_before, prefixes);
     let watch = begin(worker, request, deadline).await?;
     let revision = watch.created_at();
     let caller = call.caller.clone();
@@ -59,13 +60,24 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, 
         worker: Rc::clone(worker),
         watch,
         caller,
-        with_before,
+        encoder,
         until,
         needs_room: false,
         lag: LagCheck::default(),
     };
     let content = if call.is_head() { Content::Omitted } else { Content::stream(sender.into_stream()) };
     Ok(Reply::new(Media::EventStream, content).at(revision))
+}
+
+/// A watch of several prefixes needs no right to the keys between them, because the encoder leaves those out.
+fn check_rights(caller: &Caller, keys: &KeySet, prefixes: &[KeyBounds]) -> Result<(), Problem> {
+    let parts = match prefixes {
+        [] => vec![keys.clone()],
+        _ => prefixes.iter().cloned().map(KeySet::Range).collect(),
+    };
+    parts.iter().try_for_each(|part| caller.check(&Need::read(part)))?;
+    caller.depend_on(move |user| parts.iter().all(|part| user.allows(&Need::read(part))));
+    Ok(())
 }
 
 /// Returns the event that reports a temporary error to an `EventSource`. Such a client reconnects after the end of a stream, but
@@ -115,7 +127,7 @@ struct Sender {
     worker: Rc<Worker>,
     watch: Watch,
     caller: Caller,
-    with_before: bool,
+    encoder: Encoder,
     until: Revision,
     /// Whether the next events were too large for the node's limit of unsent answers.
     needs_room: bool,
@@ -171,11 +183,16 @@ impl Sender {
             if events.is_empty() {
                 return Ok(Message::Last(self.progress()));
             }
-            if watch_events::changes_bytes(&events, self.with_before) <= PIECE_BYTES {
-                return Ok(Message::Small(watch_events::changes(&events, self.with_before)));
+            if self.encoder.bytes(&events) <= PIECE_BYTES {
+                match self.encoder.changes(&events) {
+                    changes if !changes.is_empty() => return Ok(Message::Small(changes)),
+                    // A busy range between the prefixes must leave time to other connections, and to the heartbeat.
+                    _ => yield_now().await,
+                }
+                continue;
             }
             if unsent.check(0, Instant::now()).is_ok() {
-                return Ok(Message::Large(unsent.add(watch_events::changes(&events, self.with_before))));
+                return Ok(Message::Large(unsent.add(self.encoder.changes(&events))));
             }
             self.watch.put_back(events);
             self.needs_room = true;

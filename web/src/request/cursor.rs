@@ -14,6 +14,7 @@ use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::{Consistency, Key, ListQuery, Revision, Search};
 
 const VERSION: u8 = 2;
+const WITH_ATTRIBUTION: &[u8] = b"a";
 const CHECKSUM_BYTES: usize = 4;
 /// A larger query is left out, so that the cursor fits into a URL of 64 KiB beside the repeated parameters.
 const QUERY_BYTES_MAX: usize = 3 * KEY_BYTES_MAX;
@@ -62,8 +63,8 @@ struct QueryFields<'a> {
     end: &'a [u8],
     separator: &'a [u8],
     text: &'a [u8],
-    /// This field is empty. It keeps the layout of version 2, so that a listing can continue on any node during an upgrade.
-    reserved: &'a [u8],
+    /// This field is empty or [`WITH_ATTRIBUTION`]. A node of the previous release refuses a cursor in which it is not empty.
+    options: &'a [u8],
     ignores_case: bool,
     reverse: bool,
     keys_only: bool,
@@ -93,7 +94,7 @@ impl Cursor {
         }
         let Fields { origin, incarnation, number, query, after } =
             postcard::from_bytes(rest).map_err(|_| BadCursor::Malformed)?;
-        if query.as_ref().is_some_and(|query| !query.reserved.is_empty()) {
+        if query.as_ref().is_some_and(|query| !matches!(query.options, [] | WITH_ATTRIBUTION)) {
             return Err(BadCursor::OtherVersion);
         }
         Ok(Self {
@@ -113,7 +114,7 @@ impl<'a> QueryFields<'a> {
             end: query.end.as_deref().unwrap_or_default(),
             separator: query.separator.as_deref().unwrap_or_default(),
             text: query.search.as_ref().map(Search::text).unwrap_or_default(),
-            reserved: &[],
+            options: if query.with_attribution { WITH_ATTRIBUTION } else { &[] },
             ignores_case: query.search.as_ref().is_some_and(Search::ignores_case),
             reverse: query.reverse,
             keys_only: query.keys_only,
@@ -137,6 +138,7 @@ impl<'a> QueryFields<'a> {
             revision: None,
             within: None,
             omits_blobs: false,
+            with_attribution: self.options == WITH_ATTRIBUTION,
         }
     }
 }

@@ -20,6 +20,7 @@ pub(crate) struct ListParams {
     search: Option<Search>,
     reverse: Option<bool>,
     keys_only: Option<bool>,
+    authors: Option<bool>,
     revision: Option<Revision>,
     /// Most items of a page or a stream.
     pub(crate) limit: Option<usize>,
@@ -42,6 +43,7 @@ impl ListParams {
                 }
                 "reverse" => set_once(&mut params.reverse, "reverse", parse_bool("reverse", value)?)?,
                 "keys_only" => set_once(&mut params.keys_only, "keys_only", parse_bool("keys_only", value)?)?,
+                "authors" => set_once(&mut params.authors, "authors", parse_bool("authors", value)?)?,
                 "revision" => set_once(&mut params.revision, "revision", parse_revision(value)?)?,
                 "limit" => set_once(&mut params.limit, "limit", parse_limit(&decode(value)?)?)?,
                 "cursor" => set_once(&mut params.cursor, "cursor", parse_bytes("cursor", value)?)?,
@@ -85,6 +87,7 @@ impl ListParams {
             search: self.search.clone(),
             within: None,
             omits_blobs: false,
+            with_attribution: self.authors.unwrap_or_default(),
         }
     }
 
@@ -120,8 +123,11 @@ impl ListParams {
             ("end", &self.end, query.end.as_ref()),
             ("separator", &self.separator, query.separator.as_ref()),
         ];
-        let flags =
-            [("reverse", self.reverse, query.reverse), ("keys_only", self.keys_only, query.keys_only)];
+        let flags = [
+            ("reverse", self.reverse, query.reverse),
+            ("keys_only", self.keys_only, query.keys_only),
+            ("authors", self.authors, query.with_attribution),
+        ];
         let changed_bytes = bytes.iter().find(|(_, given, own)| given.is_some() && given.as_ref() != *own);
         let changed_flag = flags.iter().find(|(_, given, own)| given.is_some_and(|given| given != *own));
         let changed_search = (self.search.is_some() && self.search != query.search).then_some("text");

@@ -6,6 +6,7 @@ pub(crate) mod json;
 pub(crate) mod key_path;
 pub(crate) mod known_parameters;
 pub(crate) mod list_query;
+pub(crate) mod note;
 pub(crate) mod permission_json;
 pub(crate) mod preconditions;
 pub(crate) mod query;

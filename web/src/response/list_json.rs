@@ -5,7 +5,7 @@ use std::io::Write;
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
 use memchr::memchr2;
-use vaultdb_kv::{LeaseId, ListItem, Page, Revision};
+use vaultdb_kv::{Attribution, AuthorName, LeaseId, ListItem, Note, Page, Revision};
 
 const PAGE_START: &[u8] = b"{\"items\":[";
 pub(crate) const INFALLIBLE: &str = "writing to a vector cannot fail";
@@ -61,10 +61,27 @@ fn push_object(item: &ListItem<'_>, out: &mut Vec<u8>) {
     }
     write!(out, ",\"revision\":{}", item.revision).expect(INFALLIBLE);
     push_lease(item.lease, out);
+    if !item.attribution.is_empty() {
+        push_attribution(Attribution::decode(item.attribution).unwrap_or_default(), out);
+    }
     if item.is_folder() {
         out.extend_from_slice(b",\"folder\":true");
     }
     out.push(b'}');
+}
+
+fn push_attribution(Attribution { time_ms, author, note }: Attribution, out: &mut Vec<u8>) {
+    if time_ms > 0 {
+        write!(out, ",\"time_ms\":{time_ms}").expect(INFALLIBLE);
+    }
+    let texts =
+        [("author", author.as_ref().map(AuthorName::as_str)), ("note", note.as_ref().map(Note::as_str))];
+    for (name, text) in texts {
+        if let Some(text) = text {
+            out.push(b',');
+            push_bytes(name, text.as_bytes(), out);
+        }
+    }
 }
 
 pub(crate) fn push_lease(lease: Option<LeaseId>, out: &mut Vec<u8>) {
@@ -101,7 +118,15 @@ mod tests {
         for (revision, (key, value)) in items.iter().enumerate() {
             let revision = revision as u64 + 1;
             push_element(
-                &ListItem { key, value: *value, revision, created: revision, version: 1, lease: None },
+                &ListItem {
+                    key,
+                    value: *value,
+                    revision,
+                    created: revision,
+                    version: 1,
+                    lease: None,
+                    attribution: &[],
+                },
                 &mut page.body,
             );
         }
@@ -126,7 +151,15 @@ mod tests {
         assert_eq!(page(&items, Some("c")), want);
         let mut lines = Vec::new();
         push_line(
-            &ListItem { key: b"k", value: Some(b"v"), revision: 3, created: 3, version: 1, lease: None },
+            &ListItem {
+                key: b"k",
+                value: Some(b"v"),
+                revision: 3,
+                created: 3,
+                version: 1,
+                lease: None,
+                attribution: &[],
+            },
             &mut lines,
         );
         assert_eq!(lines, b"{\"key\":\"k\",\"value\":\"v\",\"revision\":3}\n");

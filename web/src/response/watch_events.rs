@@ -6,7 +6,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use vaultdb_actors::WatchEvents;
-use vaultdb_kv::{KeyEvent, Revision, Versioned};
+use vaultdb_kv::{KeyBounds, KeyEvent, Revision, Versioned};
 
 use crate::problem::{Code, Problem};
 use crate::response::list_json::{escape_line_breaks, push_bytes, push_lease, INFALLIBLE};
@@ -14,21 +14,49 @@ use crate::response::list_json::{escape_line_breaks, push_bytes, push_lease, INF
 /// The longest `id` line, and the empty line after it.
 const ID_BYTES_MAX: usize = 26;
 
-/// At least the size of [`changes`].
-pub(crate) fn changes_bytes(events: &WatchEvents, with_before: bool) -> usize {
-    events.iter().map(|event| event.encoded(with_before, change).len() + ID_BYTES_MAX).sum()
+/// Encodes the changes of one watch.
+pub(crate) struct Encoder {
+    with_before: bool,
+    /// If there are any prefixes, the keys outside them are left out.
+    prefixes: Vec<KeyBounds>,
+    /// Whether events were sent whose revision has no `id` yet.
+    is_within_revision: bool,
 }
 
-pub(crate) fn changes(events: &WatchEvents, with_before: bool) -> Bytes {
-    let mut out = Vec::with_capacity(changes_bytes(events, with_before));
-    for (index, event) in events.iter().enumerate() {
-        out.extend_from_slice(event.encoded(with_before, change));
-        if events.get(index + 1).map_or(!event.is_continued(), |next| next.revision > event.revision) {
-            writeln!(out, "id: {}", event.revision).expect(INFALLIBLE);
-        }
-        out.push(b'\n');
+impl Encoder {
+    pub(crate) fn new(with_before: bool, prefixes: Vec<KeyBounds>) -> Self {
+        Self { with_before, prefixes, is_within_revision: false }
     }
-    out.into()
+
+    /// Returns about the size of [`Encoder::changes`].
+    pub(crate) fn bytes(&self, events: &WatchEvents) -> usize {
+        let wanted = events.iter().filter(|event| self.wants(event));
+        wanted.map(|event| event.encoded(self.with_before, change).len() + ID_BYTES_MAX).sum()
+    }
+
+    /// Encodes the next events of the watch. The result is empty if they have nothing for the client.
+    pub(crate) fn changes(&mut self, events: &WatchEvents) -> Bytes {
+        let mut out = Vec::with_capacity(self.bytes(events));
+        for (index, event) in events.iter().enumerate() {
+            let ends_revision =
+                events.get(index + 1).map_or(!event.is_continued(), |next| next.revision > event.revision);
+            if self.wants(event) {
+                out.extend_from_slice(event.encoded(self.with_before, change));
+                if ends_revision {
+                    writeln!(out, "id: {}", event.revision).expect(INFALLIBLE);
+                }
+                out.push(b'\n');
+                self.is_within_revision = !ends_revision;
+            } else if ends_revision && std::mem::take(&mut self.is_within_revision) {
+                out.extend_from_slice(&progress(event.revision));
+            }
+        }
+        out.into()
+    }
+
+    fn wants(&self, event: &KeyEvent) -> bool {
+        self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| prefix.contains(event.key.as_bytes()))
+    }
 }
 
 pub(crate) fn progress(revision: Revision) -> Bytes {

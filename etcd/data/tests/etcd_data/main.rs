@@ -60,7 +60,7 @@ fn a_stopped_etcd_is_read_as_etcdctl_showed_it() {
     assert!(database.consistent_index >= 27);
     assert_eq!(database.credentials().unwrap().to_string(), "0 tokens, 1 user, 2 roles");
     let (leases, records) = read_all(database, dir.path()).unwrap();
-    let keys = Vec::from_iter(records.iter().map(|(key, _)| key.as_bytes().escape_ascii().to_string()));
+    let keys = Vec::from_iter(records.iter().map(|(key, ..)| key.as_bytes().escape_ascii().to_string()));
     assert_eq!(keys, ["k1", "k3", "k4", "k5", "k6", "k7", "k8", "large", "leased"]);
     assert_eq!(records[0].1, Versioned { created: 2, version: 2, ..Versioned::new("again".into(), 11) });
     assert_eq!(
@@ -104,6 +104,7 @@ fn a_snapshot_has_the_keys_and_the_revision_of_its_backup_and_ends_its_missing_l
         (
             Key::new(format!("{number:03}")).unwrap(),
             Versioned { lease: LeaseId::new(number as i64 % 3 - 1), ..stored },
+            Default::default(),
         )
     }));
     let database = open(&snapshot(&records)).unwrap();
@@ -115,7 +116,8 @@ fn a_snapshot_has_the_keys_and_the_revision_of_its_backup_and_ends_its_missing_l
 
 #[test]
 fn what_is_cut_off_or_altered_is_refused() {
-    let mut bytes = snapshot(&[(Key::new("key").unwrap(), Versioned::new("value".into(), 2))]);
+    let mut bytes =
+        snapshot(&[(Key::new("key").unwrap(), Versioned::new("value".into(), 2), Default::default())]);
     open(&bytes[..bytes.len() - 32]).expect("the SHA-256 is optional");
     for end in [0, 512, PAGE_BYTES, 3 * PAGE_BYTES, bytes.len() - 1] {
         assert!(refusal(&bytes[..end]).contains("it ends"), "{end}");

@@ -40,7 +40,7 @@ pub fn read_all(database: &Database, dir: &Path) -> Result<(Vec<Lease>, Vec<Reco
         }
     }
     assert!(records.is_sorted_by(|a, b| a.0 < b.0));
-    for (_, stored) in &records {
+    for (_, stored, _) in &records {
         assert!(
             stored.created <= stored.revision && stored.revision <= database.revision && stored.version > 0
         );

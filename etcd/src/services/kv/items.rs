@@ -111,6 +111,7 @@ mod tests {
             let (key, value) = (Bytes::from(vec![0xfb; length % 200 + 1]), Bytes::from(vec![0xff; length]));
             let [created, revision, version] = [0, 1, 2].map(|bit| (number ^ bit) as u64);
             let item = ListItem {
+                attribution: &[],
                 key: &key,
                 value: Some(&value),
                 revision,

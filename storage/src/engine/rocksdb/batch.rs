@@ -10,7 +10,6 @@ use crate::engine::key_layout;
 use crate::engine::pending_writes::{idempotency_writes, EncodedWrite, PendingWrites};
 use crate::engine::summaries::{Summaries, Summary};
 use crate::state::changes::{Change, ChangedKeys, Changes, Metadata, Values};
-use crate::state::record::Record;
 
 /// In ascending order, so that the memtable's skip list finds each position near the previous one.
 type SortedKeys<'a> = Vec<(&'a Key, &'a Change)>;
@@ -97,17 +96,17 @@ fn sorted(data: &ChangedKeys) -> SortedKeys<'_> {
 fn put_keys(writes: &mut WriteBatch, keys: &[(&Key, &Change)], values: &Values) {
     let mut encoded = Vec::new();
     for (key, change) in keys {
-        put_record(writes, key, change.record.as_ref(), &mut encoded);
+        put_record(writes, key, change, &mut encoded);
     }
     for (position, value) in values.0.iter().rev() {
         writes.put(key_layout::value_key(*position), value);
     }
 }
 
-fn put_record(writes: &mut WriteBatch, key: &Key, record: Option<&Record>, encoded: &mut Vec<u8>) {
-    match record {
+fn put_record(writes: &mut WriteBatch, key: &Key, change: &Change, encoded: &mut Vec<u8>) {
+    match &change.record {
         Some(record) => {
-            key_layout::encode_record(record, encoded);
+            key_layout::encode_record(record, &change.attribution, encoded);
             key_layout::with_data_key(key.as_bytes(), |key| writes.put(key, encoded));
         }
         None => key_layout::with_data_key(key.as_bytes(), |key| writes.delete(key)),

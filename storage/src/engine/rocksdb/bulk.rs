@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter, WriteBatch, WriteBatchIterator, DB};
-use vaultdb_kv::{failpoint, Key, KeySet};
+use vaultdb_kv::{failpoint, Attribution, Key, KeySet};
 
 use super::{cleaning, event_blocks, leases};
 use crate::durable_fs::{self, OwnedDir};
@@ -57,8 +57,13 @@ impl<'o> BulkWriter<'o> {
     }
 
     /// Adds the next event with its record and value.
-    pub(crate) fn add(&mut self, event: Event, value: &[u8]) -> Result<(), StorageError> {
-        self.add_record(&event.key, &event.record)?;
+    pub(crate) fn add(
+        &mut self,
+        event: Event,
+        value: &[u8],
+        attribution: &Attribution,
+    ) -> Result<(), StorageError> {
+        self.add_record(&event.key, &event.record, attribution)?;
         if matches!(event.record.value, Content::Blob { .. }) {
             self.add_value(event.position(), value)?;
         }
@@ -76,8 +81,13 @@ impl<'o> BulkWriter<'o> {
     }
 
     /// Adds a record that has no event.
-    pub(crate) fn add_record(&mut self, key: &Key, record: &Record) -> Result<(), StorageError> {
-        key_layout::encode_record(record, &mut self.encoded);
+    pub(crate) fn add_record(
+        &mut self,
+        key: &Key,
+        record: &Record,
+        attribution: &Attribution,
+    ) -> Result<(), StorageError> {
+        key_layout::encode_record(record, attribution, &mut self.encoded);
         key_layout::with_data_key(key.as_bytes(), |key| self.record_files.add(key, Some(&self.encoded)))
     }
 

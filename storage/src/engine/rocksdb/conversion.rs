@@ -4,7 +4,7 @@
 
 use rocksdb::WriteBatch;
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{KeyBounds, Revision};
+use vaultdb_kv::{Attribution, KeyBounds, Revision};
 
 use super::budgeted::BudgetedDb;
 use super::{metadata, scan};
@@ -83,7 +83,8 @@ pub(crate) fn plan(
         };
         let bytes = value.len() as u32;
         let record = Record { header: Header { position, ..header }, value: Content::Blob { bytes } };
-        key_layout::encode_record(&record, &mut encoded);
+        // The releases that stored large values in their records kept no attribution.
+        key_layout::encode_record(&record, &Attribution::default(), &mut encoded);
         key_layout::with_data_key(key, |key| step.batch.put(key, &encoded));
         step.batch.put(key_layout::value_key(position), value);
         step.converted.push((key.to_vec(), Stub::from(&record)));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, DB};
-use vaultdb_kv::{Revision, Value, Versions};
+use vaultdb_kv::{Attribution, Revision, Value, Versions};
 
 use super::batch::Batch;
 use super::budgeted::BudgetedDb;
@@ -155,6 +155,11 @@ impl RocksEngine {
         let options = if may_wait { &self.read_options } else { &self.memory_only };
         let found = key_layout::with_data_key(key, |key| self.db.get_pinned_opt(key, options))?;
         Ok(found.map(|stored| key_layout::decode_record(&stored)).transpose()?)
+    }
+
+    pub(crate) fn attribution(&self, key: &[u8]) -> Result<Option<(Position, Attribution)>, ReadFailure> {
+        let found = key_layout::with_data_key(key, |key| self.db.get_pinned_opt(key, &self.read_options))?;
+        Ok(found.map(|stored| key_layout::decode_attribution(&stored)).transpose()?)
     }
 
     pub(crate) fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {

@@ -68,9 +68,10 @@ fn token_key(token: &Token) -> Vec<u8> {
 }
 
 fn put_users(batch: &mut WriteBatch, before: &Users, after: &Users) {
+    // The end of a session changes a user, but not the revision.
+    put_differences(batch, key_layout::USER, before.users(), after.users());
     if after.revision() != before.revision() {
         batch.put(key_layout::USERS_REVISION, key_layout::encode(&after.revision()));
-        put_differences(batch, key_layout::USER, before.users(), after.users());
         put_differences(batch, key_layout::ROLE, before.roles(), after.roles());
         let monitoring_roles = after.monitoring_roles();
         if monitoring_roles != before.monitoring_roles() {

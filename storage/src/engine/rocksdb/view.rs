@@ -4,7 +4,7 @@ use rocksdb::{DBPinnableSlice, Snapshot, DB};
 use vaultdb_kv::{KeyBounds, Lease, LeaseId, Revision};
 
 use super::{leases, parallel_reads, scan};
-use crate::engine::interface::VisitRecord;
+use crate::engine::interface::VisitAttributed;
 use crate::engine::key_layout;
 use crate::engine::summaries::Edge;
 use crate::error::{ReadFailure, StorageError};
@@ -75,7 +75,7 @@ impl<'e> RocksView<'e> {
         let mut size = Size::default();
         let mut records = 0;
         for bounds in ranges {
-            let is_complete = self.scan_records(&bounds, false, &mut |key, header, value| {
+            let is_complete = self.scan_records(&bounds, false, &mut |key, header, value, _| {
                 size += Size::of(key, header.exists().then(|| value.len()));
                 records += 1;
                 Ok(records <= records_max)
@@ -92,10 +92,14 @@ impl<'e> RocksView<'e> {
         &self,
         bounds: &KeyBounds,
         reverse: bool,
-        visit: VisitRecord<'_>,
+        visit: VisitAttributed<'_>,
     ) -> Result<bool, ReadFailure> {
         let mut options = scan::long(true);
         options.set_snapshot(&self.snapshot);
-        scan::records(self.db, options, bounds, reverse, visit)
+        scan::scan(self.db, options, key_layout::data_bounds(bounds), reverse, |key, stored| {
+            let (attribution, record) = key_layout::split_attribution(stored)?;
+            let (header, value) = key_layout::split_record(record)?;
+            visit(key_layout::user_key(key)?, header, value, attribution)
+        })
     }
 }

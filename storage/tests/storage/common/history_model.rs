@@ -123,6 +123,8 @@ impl HistoryModel {
                 before,
                 after,
                 new_lease: None,
+                author: None,
+                note: None,
             });
         }
     }

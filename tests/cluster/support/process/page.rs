@@ -160,7 +160,7 @@ fn number_after(text: &str, line: &str) -> Option<usize> {
 }
 
 /// The program runs in `home`, with the binary under test in its path.
-fn command_in(home: &Path, program: &str) -> Command {
+pub fn command_in(home: &Path, program: &str) -> Command {
     let binaries = Path::new(env!("CARGO_BIN_EXE_vaultdb")).parent().unwrap();
     let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
     let mut command = Command::new(program);

@@ -5,7 +5,10 @@ const access = (() => {
   const STORED_AS = 'vaultdb-token';
   const USER_STORED_AS = 'vaultdb-user';
   const REQUEST_TIMEOUT_MS = 15000;
+  const SESSION_PREFIX = 'vdbu_';
 
+  // This opens the connection after a sign-in.
+  let open = null;
   let token = stored((storage) => storage.getItem(STORED_AS));
   // Null with an access token.
   let user = stored((storage) => storage.getItem(USER_STORED_AS));
@@ -32,11 +35,11 @@ const access = (() => {
     return fetch(path, { ...options, headers });
   }
 
-  // The status and the parsed body of an answer. The status is 0 if there is no complete answer.
-  async function request(path, options, parse = JSON.parse) {
+  // The status and the parsed body of an answer. The status is 0 if there is no complete answer. `read` takes a successful answer.
+  async function request(path, options, read = (answer) => answer.json()) {
     try {
       const answer = await send(path, { ...options, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
-      return { status: answer.status, body: (answer.ok ? parse : JSON.parse)(await answer.text()) };
+      return { status: answer.status, body: await (answer.ok ? read(answer) : answer.json()) };
     } catch {
       return { status: 0, body: { detail: 'the node did not respond' } };
     }
@@ -49,6 +52,7 @@ const access = (() => {
     document.body.classList.toggle('is-secure', isLocked || Boolean(token));
     $('sign-in').hidden = !isLocked;
     $('sign-out').hidden = isLocked || !token;
+    $('own-password').hidden = isLocked || !user;
     setText($('sign-out'), user ? `Sign out ${user}` : 'Sign out');
   }
 
@@ -62,8 +66,7 @@ const access = (() => {
     field.focus();
   }
 
-  async function signInWithPassword(open) {
-    const [name, password] = [$('user-name').value, $('user-password').value];
+  async function signIn(name, password) {
     $('user-password').value = '';
     setText($('sign-in-result'), '');
     const { status, body } = await request('/v1/sessions', { method: 'POST', body: JSON.stringify({ name, password }) });
@@ -72,10 +75,23 @@ const access = (() => {
     return open();
   }
 
-  function start(open) {
+  // An access token stays valid, because programs may use it, too.
+  async function signOut() {
+    if (token?.startsWith(SESSION_PREFIX)) {
+      const { status, body } = await request('/v1/sessions', { method: 'DELETE' });
+      const hasEnded = status === 200 || status === 401;
+      if (!hasEnded && !confirm(`The session may still be valid: ${body.detail}. Remove it from this tab anyway?`)) return;
+    }
+    keep(null);
+    // The reload leaves no data in the page.
+    location.reload();
+  }
+
+  function start(nextOpen) {
+    open = nextOpen;
     $('with-password').addEventListener('submit', (event) => {
       event.preventDefault();
-      signInWithPassword(open);
+      signIn($('user-name').value, $('user-password').value);
     });
     $('with-token').addEventListener('submit', (event) => {
       event.preventDefault();
@@ -83,13 +99,20 @@ const access = (() => {
       $('token').value = '';
       open();
     });
-    $('sign-out').addEventListener('click', () => {
-      keep(null);
-      // Leaves no data in the page.
-      location.reload();
-    });
+    $('sign-out').addEventListener('click', signOut);
     open();
   }
 
-  return { send, request, isUnknown, ask, start, accept: () => lock(false), isSignedIn: () => Boolean(token), isUser: () => Boolean(user) };
+  return {
+    send,
+    request,
+    isUnknown,
+    ask,
+    start,
+    accept: () => lock(false),
+    signInAgain: (password) => signIn(user, password),
+    isSignedIn: () => Boolean(token),
+    isUser: () => Boolean(user),
+    userName: () => user,
+  };
 })();

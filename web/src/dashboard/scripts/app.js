@@ -18,7 +18,7 @@
     }
     if (view === 'keys') keyBrowser.follow(values);
     else keyBrowser.leave();
-    if (view === 'usage') usage.show(values);
+    if (view === 'usage') usage.show({ ...values, prefix: values.prefix ?? (rights.mayRead('') ? '' : rights.prefixesWithin('')[0]) });
     else usage.clear();
     if (view === 'leases') leases.load();
     else leases.stop();

@@ -22,6 +22,7 @@ const connection = (() => {
     [listener, stream, retryAt, receivedAt] = [nextListener, current, null, performance.now()];
     const options = { headers: { Accept: 'text/event-stream' }, signal: current.signal };
     const answer = await access.send('/v1/cluster', options).catch(() => null);
+    if (answer?.ok || answer?.status === 403) await rights.load();
     if (stream !== current) return;
     if (answer?.status === 401 || answer?.status === 403) {
       [stream, lostAt] = [null, null];

@@ -6,6 +6,8 @@ const keyApi = (() => {
   const ENTRIES_MAX = 100;
   // After this time without a leader, a read falls back to the node's own copy.
   const READ_TIMEOUT = '2s';
+  // A listing is cut off after this size, because each of its values may have megabytes.
+  const LISTED_CHARS_MAX = 4 * 1024 * 1024;
   const STALE_WARNING = "This read could not be confirmed. It shows this node's copy, which may be out of date.";
 
   const isDots = (segment) => segment === '.' || segment === '..';
@@ -19,12 +21,26 @@ const keyApi = (() => {
 
   const commandFor = (key) => command.forPath(pathOf(key), ...(isDots(key) ? ['--path-as-is'] : []));
 
+  // Reads the lines of a streamed listing. The first item is always read, however large it is.
+  async function readLines(answer) {
+    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+    const lines = [''];
+    let chars = 0;
+    let chunk = await reader.read();
+    for (; !chunk.done && (lines.length === 1 || chars < LISTED_CHARS_MAX); chunk = await reader.read()) {
+      const [rest, ...further] = chunk.value.split('\n');
+      lines.push(lines.pop() + rest, ...further);
+      chars += chunk.value.length;
+    }
+    if (!chunk.done) reader.cancel();
+    return { items: lines.slice(0, -1).map((line) => JSON.parse(line)), isCut: !chunk.done };
+  }
+
   // Asks for a stream, because a page would leave a cursor on the node and could evict that of another client.
   async function list(range, isStale, route = 'kv') {
     const query = bytes.toQuery({ ...range, consistency: isStale ? 'stale' : 'linearizable', timeout: READ_TIMEOUT });
-    const parse = (text) => text.split('\n').filter(Boolean).map((line) => JSON.parse(line));
-    const { status, body } = await access.request(`/v1/${route}?${query}`, { headers: { Accept: 'application/x-ndjson' } }, parse);
-    if (status === 200) return { items: body, isStale };
+    const { status, body } = await access.request(`/v1/${route}?${query}`, { headers: { Accept: 'application/x-ndjson' } }, readLines);
+    if (status === 200) return { ...body, isStale };
     if ((status === 503 || body.code === 'following') && !isStale) return list(range, true, route);
     throw Object.assign(new Error(body.detail), { status });
   }
@@ -38,8 +54,9 @@ const keyApi = (() => {
 
   // The revision of an absent key is null. Unlike a path, a range can name every key.
   async function read(key) {
-    const { items: [item], isStale } = await list({ start: key, end: `${key}\0`, limit: 1 }, false);
-    return { key, value: item ? field(item, 'value') : '', revision: item?.revision ?? null, lease: item?.lease, isStale };
+    const { items: [item], isStale } = await list({ start: key, end: `${key}\0`, authors: true, limit: 1 }, false);
+    const { revision = null, lease, time_ms: timeMs, author, note } = item ?? {};
+    return { key, value: item ? field(item, 'value') : '', revision, lease, timeMs, author, note, isStale };
   }
 
   // A page of versions, newest first. The state of a deletion is null.
@@ -47,10 +64,11 @@ const keyApi = (() => {
     const { status, body } = await access.request(`/v1/history?${bytes.toQuery({ key, ...range, consistency: 'linearizable' })}`);
     if (status !== 200) throw new Error(body.detail);
     const oldest = body.oldest_revision;
-    const versions = body.versions.map(({ revision, time_ms: timeMs, author, state }) => ({
+    const versions = body.versions.map(({ revision, time_ms: timeMs, author, note, state }) => ({
       revision,
       timeMs,
       author,
+      note,
       state: state && { ...state, value: field(state, 'value') },
       // The version that was current at a compaction stays readable at that revision.
       readableAt: Math.max(revision, oldest),

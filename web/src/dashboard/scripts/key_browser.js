@@ -1,6 +1,8 @@
 // The view "Keys": connects the address, the search field, the tree, the selected key and the dialogs.
 const keyBrowser = (() => {
   const TYPING_PAUSE_MS = 300;
+  // So many of the user's own folders are named and opened. Each takes requests of its own.
+  const OWN_FOLDERS_MAX = 12;
 
   // The prefix of the tree; null while another view is shown.
   let listed = null;
@@ -17,6 +19,22 @@ const keyBrowser = (() => {
   const typedPrefix = () => bytes.fromName($('prefix').value);
   const narrowestPrefix = () => (keyFolder.current().startsWith(typedPrefix()) ? keyFolder.current() : typedPrefix());
 
+  // A user who may read all keys with a prefix has no folders of its own there.
+  const ownFolders = (prefix) => (rights.mayRead(prefix) ? [] : rights.prefixesWithin(prefix).slice(0, OWN_FOLDERS_MAX));
+
+  function showOwnFolders() {
+    const link = (path) => make('li', {}, make('a', { href: address.of('keys', path.endsWith('/') ? { folder: path } : { prefix: path }) }, bytes.toName(path)));
+    $('own-folders').replaceChildren(...ownFolders('').map(link));
+    $('key-new').hidden = !rights.mayWriteAny();
+  }
+
+  // Without a path, the page shows the folder of the prefix, or else the user's first own one.
+  function showFolder(path) {
+    keyFolder.show(path || (listed?.endsWith('/') ? listed : ownFolders(listed ?? '').find((own) => own.endsWith('/'))));
+    keyTable.show(keyFolder.current(), choose);
+    $('key-changes').hidden = !rights.mayRead(narrowestPrefix());
+  }
+
   function remember(isTentative) {
     const selection = shown ? { key: shown.key, show: isHistory && 'history' } : { folder };
     if (listed !== null) address.record('keys', { prefix: listed, ...selection }, isTentative);
@@ -26,15 +44,16 @@ const keyBrowser = (() => {
   function list(prefix, revealed) {
     clearTimeout(typing);
     listed = prefix;
-    keyTree.show(prefix, revealed, { onKey: choose, onFolder });
+    showOwnFolders();
+    keyTree.show(prefix, [...ownFolders(prefix), ...(revealed ? [revealed] : [])], { onKey: choose, onFolder });
     keySearch.show(prefix, choose);
-    keyFolder.show(prefix);
-    keyWatch.start(prefix, () => Promise.all([keyTree.refresh(), refreshKey()]));
+    showFolder(null);
+    keyWatch.start(prefix, () => Promise.all([keyTree.refresh(), keyTable.refresh(), refreshKey()]));
   }
 
   function onFolder(path) {
     folder = path;
-    keyFolder.show(folder);
+    showFolder(folder);
     remember(true);
   }
 
@@ -53,7 +72,7 @@ const keyBrowser = (() => {
       list(prefix, key || wantedFolder);
     }
     folder = wantedFolder;
-    keyFolder.show(folder ?? prefix);
+    showFolder(folder);
     $('keys-tab').href = address.of('keys', values);
     const wantsHistory = values.show === 'history';
     if (key === shown?.key) {
@@ -72,15 +91,19 @@ const keyBrowser = (() => {
     keyWatch.stop();
     keySearch.show('');
     keyFolder.show('');
+    keyTable.show('');
     show(null);
-    for (const id of ['tree', 'key-name', 'key-value', 'key-command', 'key-result']) $(id).replaceChildren();
+    for (const id of ['tree', 'own-folders', 'key-author', 'key-name', 'key-value', 'key-command', 'key-result']) $(id).replaceChildren();
   }
 
   // Never moves the focus. An open dialog keeps its draft, and the revision that it began with.
   async function refreshKey() {
     const before = shown;
     const found = before && await keyApi.read(before.key).catch(() => null);
-    if (!found || found.isStale || shown !== before || found.revision === before.revision) return;
+    if (!found || found.isStale || shown !== before) return;
+    // A write of this page does not tell its time and author.
+    showAuthor(found);
+    if (found.revision === before.revision) return;
     keyHistory.offerNewer();
     if (found.revision === null) {
       report('warn', 'This key was deleted. You see an earlier value.');
@@ -134,9 +157,16 @@ const keyBrowser = (() => {
     const formats = valueView.formatsOf(value);
     const facts = [format.plural(value.length, 'byte'), `revision ${format.count(revision)}`, ...(lease ? [`ends with lease ${lease}`] : [])];
     setText($('key-facts'), revision === null ? 'This key does not exist.' : facts.join(' · '));
-    for (const id of ['key-edit', 'key-delete', 'key-history']) $(id).hidden = revision === null;
+    showAuthor(shown);
+    $('key-history').hidden = revision === null;
+    for (const id of ['key-edit', 'key-delete']) $(id).hidden = revision === null || !rights.mayWriteKey(shown.key);
     sync($('key-formats'), formats, (name) => name, (name) => button(name, () => showValue(name)));
     showValue(formats.includes(wantedFormat) ? wantedFormat : formats[0]);
+  }
+
+  function showAuthor({ timeMs, author, note }) {
+    const parts = [timeMs && `Changed ${format.dateTime(timeMs)}`, author && `by ${author}`];
+    $('key-author').replaceChildren(make('bdi', {}, parts.filter(Boolean).join(' ')), note ? make('bdi', { class: 'note' }, note) : '');
   }
 
   function showValue(shownAs) {
@@ -161,7 +191,7 @@ const keyBrowser = (() => {
   }
 
   function create() {
-    keyEditor.edit({ key: typedPrefix(), value: '', revision: null }, (stored) => {
+    keyEditor.edit({ key: rights.mayWrite('') ? typedPrefix() : narrowestPrefix(), value: '', revision: null }, (stored) => {
       if (!stored.key.startsWith(typedPrefix())) $('prefix').value = bytes.toName(stored.key);
       if (listed !== null) list(typedPrefix(), stored.key);
       showSaved(stored);

@@ -34,16 +34,17 @@ const keyChanges = (() => {
     return make('li', {}, make('p', { class: 'bar' }, link, make('span', { class: 'hint' }, what + lease)), diffView.create(lines));
   }
 
-  function logRow({ revision, time_ms: timeMs, author, keys: [first], count }) {
+  function logRow({ revision, time_ms: timeMs, author, note, keys: [first], count }) {
     const what = `${first.deleted ? 'deleted' : 'set'} ${bytes.toName(keyApi.field(first, 'key'))}${count > 1 ? ` and ${format.count(count - 1)} more` : ''}`;
     const when = `${timeMs ? format.dateTime(timeMs) : 'Time unknown'} · revision ${format.count(revision)}`;
-    return make('li', {}, make('bdi', { class: 'author' }, author ?? 'An unknown client'), ` ${what} `, make('span', { class: 'hint' }, when));
+    return make('li', {}, make('bdi', { class: 'author' }, author ?? 'An unknown client'), ` ${what} `, make('span', { class: 'hint' }, when),
+      note ? make('p', { class: 'hint note' }, note) : '');
   }
 
   async function showAuthors(number, since, until) {
     const { body: { entries = [], next } } = await access.request(path('log', { since, before: until + 1, limit: ROWS_MAX }));
     if (number !== readNumber) return;
-    $('changes-log').hidden = !entries.some(({ author }) => author);
+    $('changes-log').hidden = !entries.some(({ author, note }) => author || note);
     $('changes-log-rows').replaceChildren(...entries.map(logRow), next ? make('li', { class: 'hint' }, 'vaultdb log has the earlier changes.') : '');
   }
 
@@ -117,6 +118,7 @@ const keyChanges = (() => {
 
   function open(keyPrefix) {
     prefix = keyPrefix;
+    $('changes-undo').hidden = !rights.mayWrite(prefix);
     setText($('changes-title'), prefix ? `Changes of ${bytes.toName(prefix)}*` : 'Changes of all keys');
     $('changes').showModal();
     loadTyped();

@@ -15,7 +15,9 @@ const keyFolder = (() => {
 
   function show(path) {
     folder = path?.endsWith('/') ? path : '';
-    $('folder').hidden = !folder;
+    $('folder').hidden = !folder || !rights.mayRead(folder);
+    $('folder-copy').hidden = !rights.mayWriteAny();
+    $('folder-delete').hidden = !rights.mayWrite(folder);
     setText($('folder-name'), bytes.toName(folder));
   }
 

@@ -5,11 +5,11 @@ const keyHistory = (() => {
   // `last` is the oldest version in the list. Answers for another list are ignored.
   let list = null;
 
-  function summaryOf({ revision, timeMs, author, state }) {
+  function summaryOf({ revision, timeMs, author, note, state }) {
     const what = state ? `${state.version === 1 ? 'Created' : 'Set'}, ${format.plural(state.value.length, 'byte')}` : 'Deleted';
     const time = timeMs ? make('time', { datetime: new Date(timeMs).toISOString() }, format.dateTime(timeMs)) : make('span', {}, 'Time unknown');
     return make('summary', {}, time, ' ', make('span', { class: 'hint' }, `${what} · revision ${format.count(revision)}`),
-      author ? make('span', { class: 'hint author' }, `by ${author}`) : '');
+      author ? make('span', { class: 'hint author' }, `by ${author}`) : '', note ? make('bdi', { class: 'hint note' }, note) : '');
   }
 
   function valueOf({ value }) {
@@ -41,7 +41,7 @@ const keyHistory = (() => {
         showContent();
       }, { class: 'whole' }));
     }
-    if (version.state && !isCurrent) {
+    if (version.state && !isCurrent && rights.mayWriteKey(key)) {
       actions.append(button('Restore this version …', () => keyRestore.open(key, version, restored), { class: 'restore' }));
     }
     row.addEventListener('toggle', () => row.open && showContent());

@@ -6,8 +6,8 @@ const keyTree = (() => {
   // The state of each list.
   const levels = new WeakMap();
   let listener = null;
-  // The folders on the way to this path open by themselves.
-  let revealed = null;
+  // The folders on the way to these paths open by themselves.
+  let revealed = [];
   let selected = null;
 
   const rows = () => [...$('tree').querySelectorAll('button')];
@@ -22,12 +22,12 @@ const keyTree = (() => {
       : { class: 'key', 'aria-current': path === selected, 'data-path': bytes.percentEncode(path) };
     const row = button(label, () => (isFolder ? choose(row, path, folder) : listener.onKey(path)), { ...attributes, title: bytes.toName(path) });
     const item = make('li', {}, row);
-    if (isFolder && revealed?.startsWith(path)) toggle(row, path);
+    if (isFolder && revealed.some((each) => each.startsWith(path))) toggle(row, path);
     return item;
   }
 
   function choose(row, path, parent) {
-    revealed = null;
+    revealed = [];
     toggle(row, path);
     listener.onFolder(row.nextElementSibling ? path : parent);
   }
@@ -81,13 +81,13 @@ const keyTree = (() => {
   }
 
   function lastRow({ prefix, entries, next }) {
-    if (entries.length === 0) return { tone: 'plain', text: prefix ? 'No key has this prefix.' : 'There are no keys yet.' };
+    if (entries.length === 0) return { tone: 'plain', text: prefix ? 'No key has this prefix.' : `There are no keys${rights.mayRead('') ? '' : ' in your folders'} yet.` };
     if (next === null) return null;
     return entries.length < FOLDER_ROWS_MAX ? MORE : { tone: 'plain', text: 'There are more keys. Enter a longer prefix.' };
   }
 
   function failureRow({ status, message }) {
-    if (status === 403) return { tone: 'warn', text: 'Your token cannot list these keys. Enter a prefix that it may read.' };
+    if (status === 403) return { tone: 'warn', text: `You may read no key${rights.mayReadAny() ? ' with this prefix' : '. Ask an admin for a grant'}.` };
     return { tone: 'bad', text: `Cannot list keys: ${message}.` };
   }
 
@@ -105,8 +105,8 @@ const keyTree = (() => {
   }
 
   // Calls `onKey` with the key that the user chooses, and `onFolder` with the folder that the user is in.
-  function show(prefix, path, nextListener) {
-    [revealed, listener] = [path, nextListener];
+  function show(prefix, paths, nextListener) {
+    [revealed, listener] = [paths, nextListener];
     $('tree').replaceChildren();
     addLevel($('tree'), prefix, prefix.slice(0, prefix.lastIndexOf('/') + 1));
   }

@@ -5,6 +5,7 @@ const keyWatch = (() => {
   const PAUSE_MS_MIN = 500;
   // The pause after a slow refresh is this many times as long as the refresh.
   const PAUSE_FACTOR = 4;
+  const PREFIXES_MAX = 64;
   const RETRY_MS = 3000;
   // A node reports progress every few seconds.
   const SILENCE_MS_MAX = 15000;
@@ -36,8 +37,10 @@ const keyWatch = (() => {
   }
 
   async function follow({ prefix, refresh }, signal) {
+    const own = rights.mayRead(prefix) ? [] : rights.prefixesWithin(prefix).slice(0, PREFIXES_MAX);
+    const query = (own.length ? own : [prefix]).map((each) => bytes.toQuery({ prefix: each })).join('&');
     while (!signal.aborted) {
-      const answer = await access.send(`/v1/watch?prefix=${bytes.percentEncode(prefix)}`, { signal }).catch(() => null);
+      const answer = await access.send(`/v1/watch?${query}`, { signal }).catch(() => null);
       if (signal.aborted) return;
       showState(answer?.ok);
       if (answer?.status === 401 || answer?.status === 403) return;

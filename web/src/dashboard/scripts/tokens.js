@@ -15,7 +15,8 @@ const tokens = (() => {
     $('tokens').hidden = false;
     sync($('token-rows'), body.tokens, ({ name }) => name, ({ name }) => {
       const control = button('Revoke', () => revoke(name), { 'aria-label': `Revoke ${name}` });
-      return make('tr', {}, make('th', { scope: 'row' }, name), make('td'), make('td'), make('td', {}, control));
+      return make('tr', {}, make('th', { scope: 'row' }, name), make('td', { 'data-label': 'Allows' }), make('td', { 'data-label': 'Expires' }),
+        make('td', {}, control));
     }, (row, entry) => {
       setText(row.children[1], grantsOf(entry));
       setText(row.children[2], expiryOf(entry));
@@ -28,9 +29,9 @@ const tokens = (() => {
     return [...keys('read', read), ...keys('write', write), monitor && 'monitor', operator && 'operator', join && 'join'].filter(Boolean).join(', ');
   }
 
-  function expiryOf({ expires_ms: time }) {
-    if (time === null) return 'never';
-    return time <= Date.now() ? 'expired' : format.dateTime(time);
+  function expiryOf({ expires_ms: time, overlap_until_ms: overlapEnd }) {
+    const own = time === null ? 'never' : time <= Date.now() ? 'expired' : format.dateTime(time);
+    return overlapEnd ? `${own}; the replaced token: ${format.dateTime(overlapEnd)}` : own;
   }
 
   async function revoke(name) {

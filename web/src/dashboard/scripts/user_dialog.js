@@ -58,7 +58,7 @@ const userDialog = (() => {
     const answer = await access.request(path, { method, body: JSON.stringify(body) });
     isUncertain ||= access.isUnknown(answer);
     if (answer.status === 200) dialog.close();
-    else if (isUncertain) setResult($('account-result'), 'warn', `Outcome unknown, so check the list: ${answer.body.detail}.`);
+    else if (isUncertain) setResult($('account-result'), 'warn', `Outcome unknown, so check the result: ${answer.body.detail}.`);
     else setResult($('account-result'), 'bad', `Not changed: ${answer.body.detail}.`);
     change.onEnd(answer.status === 200 ? change.done(entered) : '');
   }

@@ -1,0 +1,171 @@
+//! Finds what an import changes, by comparing its input with the keys of the cluster.
+//!
+//! Invariant: a plan has the keys of one revision. It deletes only keys with the pruned prefix, and none that has a lease.
+
+use bytes::Bytes;
+use futures::stream::{self, StreamExt};
+use serde::Serialize;
+use vaultdb_client::{Cluster, KeyDiff, Txn};
+use vaultdb_kv::{KeyBounds, Revision};
+
+use super::wanted::Wanted;
+use crate::commands::data::diff_output::Effect;
+use crate::commands::prefix::unless_refused;
+use crate::commands::saved::{SortedKeys, Spool};
+use crate::failure::Failure;
+
+/// Each response may hold a value of the largest size.
+const READS_IN_FLIGHT_MAX: usize = 16;
+/// Up to this many keys are read one by one. For more, a listing is faster.
+const SINGLE_READS_MAX: u64 = 128;
+/// A listing is given up if it has more than this many keys for each key of the input.
+const LISTED_PER_KEY_MAX: u64 = 10;
+
+pub struct Plan<'a> {
+    pub wanted: Wanted,
+    current: SortedKeys,
+    pub pruned_prefix: Option<&'a [u8]>,
+    pub counts: Counts,
+    /// All changed keys begin with this.
+    pub common_prefix: Bytes,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Counts {
+    pub new: u64,
+    pub changed: u64,
+    pub equal: u64,
+    pub deleted: u64,
+}
+
+impl Counts {
+    pub fn changes(self) -> u64 {
+        self.new + self.changed + self.deleted
+    }
+}
+
+/// A number of keys in ascending order, and the prefix that they share.
+#[derive(Default)]
+struct Extent {
+    keys: u64,
+    prefix: Bytes,
+}
+
+impl Extent {
+    fn add(&mut self, key: &Bytes) {
+        let shared = self.prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
+        self.prefix = if self.keys == 0 { key.clone() } else { self.prefix.slice(..shared) };
+        self.keys += 1;
+    }
+}
+
+impl<'a> Plan<'a> {
+    pub async fn new(
+        cluster: &Cluster,
+        wanted: Wanted,
+        pruned_prefix: Option<&'a [u8]>,
+    ) -> Result<Self, Failure> {
+        let mut input = Extent::default();
+        let mut has_pruned_prefix = false;
+        for entry in wanted.keys.entries()? {
+            let (key, _) = entry?;
+            input.add(&key);
+            has_pruned_prefix |= pruned_prefix.is_some_and(|prefix| key.starts_with(prefix));
+        }
+        // An empty or a wrong file must not delete everything.
+        if pruned_prefix.is_some() && !has_pruned_prefix {
+            return Err(Failure::Other(
+                "the input has no key with the prefix of --prune. To delete all such keys, use `vaultdb del --prefix`".into(),
+            ));
+        }
+        let current = read_current(cluster, &wanted.keys, &input, pruned_prefix).await?;
+        let mut plan =
+            Self { wanted, current, pruned_prefix, counts: Counts::default(), common_prefix: Bytes::new() };
+        let (mut counts, mut changed) = (Counts::default(), Extent::default());
+        for change in plan.changes()? {
+            let change = change?;
+            changed.add(&change.key);
+            match Effect::of(&change) {
+                Effect::New => counts.new += 1,
+                Effect::Changed => counts.changed += 1,
+                Effect::Deleted => counts.deleted += 1,
+            }
+        }
+        plan.counts = Counts { equal: input.keys - counts.new - counts.changed, ..counts };
+        plan.common_prefix = changed.prefix;
+        Ok(plan)
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.current.revision
+    }
+
+    /// Returns the changes in the order of their keys. Keys with a lease belong to running programs, so they are not deleted.
+    pub fn changes(&self) -> Result<impl Iterator<Item = Result<KeyDiff, Failure>> + use<'a>, Failure> {
+        let pruned_prefix = self.pruned_prefix;
+        let is_planned = move |change: &KeyDiff| {
+            change.after.is_some()
+                || !change.is_leased() && pruned_prefix.is_some_and(|prefix| change.key.starts_with(prefix))
+        };
+        Ok(self
+            .current
+            .changes_to(&self.wanted.keys)?
+            .filter(move |change| change.as_ref().map_or(true, is_planned)))
+    }
+
+    /// Returns a warning if most keys would be pruned, and the input could be an error response. Settings may have a key such as
+    /// `status`, too, so its name alone raises no doubt.
+    pub fn doubt_of_input(&self) -> Option<String> {
+        let Counts { new, changed, equal, deleted } = self.counts;
+        let kept = changed + equal;
+        if deleted <= kept {
+            return None;
+        }
+        if kept == 0 && deleted > new {
+            return Some(format!(
+                "the input has none of the {deleted} existing keys, so --prune would delete them all"
+            ));
+        }
+        let name = self.wanted.error_name.as_ref()?;
+        Some(format!(
+            "{name}, the input could be an error response, and --prune would delete {deleted} of {} keys",
+            deleted + kept
+        ))
+    }
+}
+
+/// Reads all keys with the pruned prefix, and all keys of the input. The result may have further keys.
+async fn read_current(
+    cluster: &Cluster,
+    wanted: &SortedKeys,
+    input: &Extent,
+    pruned_prefix: Option<&[u8]>,
+) -> Result<SortedKeys, Failure> {
+    let (prefix, listing, keys_max) = match pruned_prefix {
+        Some(prefix) => (prefix, Some(cluster.list(prefix).await?), u64::MAX),
+        None if input.keys <= SINGLE_READS_MAX => (&[][..], None, 0),
+        // The caller may have the right to each key of the input, but not to their prefix.
+        None => (
+            &input.prefix[..],
+            unless_refused(cluster.list(&input.prefix).await)?,
+            input.keys * LISTED_PER_KEY_MAX,
+        ),
+    };
+    let mut spool = Spool::new(&KeyBounds::default());
+    let (revision, is_listed) = match listing {
+        Some(listing) => (listing.revision(), spool.add_listing(listing, 0, keys_max).await?),
+        None => (cluster.txn(&Txn::default()).await?.revision, false),
+    };
+    let past = cluster.at(revision);
+    let is_read = |key: &Bytes| is_listed && key.starts_with(prefix);
+    let unread = wanted.entries()?.filter(|entry| !entry.as_ref().is_ok_and(|(key, _)| is_read(key)));
+    let read = async |entry: Result<(Bytes, _), Failure>| {
+        let (key, _) = entry?;
+        Ok::<_, Failure>((past.get(&key).await?, key))
+    };
+    let mut states = stream::iter(unread).map(read).buffer_unordered(READS_IN_FLIGHT_MAX);
+    while let Some((state, key)) = states.next().await.transpose()? {
+        spool.set(&key, state)?;
+    }
+    spool.finish(revision)
+}
