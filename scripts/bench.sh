@@ -14,6 +14,7 @@
 #   cached      random reads among 2,000,000 keys, compared with 200,000
 #   huge        20 GB on three nodes with 1 GiB of memory each; needs Docker
 #   search      searches, folders and a move with up to 1,000,000 keys
+#   plan        the plan of an import with ten changes among up to 1,000,000 keys
 #   recovery    time to form a cluster, fail over, restart and join, compared with etcd
 #   spread      reads over five nodes that each have a tenth of a processor
 #   watchers    10,000 watchers of one key, and writes while 1,000 watchers resume
