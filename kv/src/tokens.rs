@@ -1,6 +1,7 @@
 //! The access tokens and the users of a cluster: a part of its replicated state.
 //!
-//! Invariant: a name belongs to at most one token or user. The tokens that it has replaced keep the name, too, and end before it.
+//! Invariant: a name belongs to at most one token or user. Replaced tokens keep their name, but expire earlier than their
+//! successor. So the current token of a name is the one with the latest expiry.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -14,7 +14,7 @@ use vaultdb_kv::units::parse_duration;
 use vaultdb_tls::with_renewed_identity;
 
 use crate::commands::node_args::variable;
-use crate::commands::output::Output;
+use crate::commands::output::{shell_word, Output};
 use crate::commands::password::current_password;
 use crate::commands::programs::outage::RetryPolicy;
 use crate::commands::target::Target;
@@ -181,6 +181,13 @@ pub struct ClusterArgs {
 }
 
 impl ClusterArgs {
+    /// Returns the flag `--endpoints` with a space after it, if it was given. Without it, a suggested command could change another cluster.
+    pub fn endpoints_flag(&self) -> String {
+        self.endpoints
+            .as_ref()
+            .map_or(String::new(), |given| format!("--endpoints={} ", shell_word(given.as_bytes())))
+    }
+
     pub fn retry_policy(&self) -> RetryPolicy {
         let env = Vec::from_iter(std::env::vars_os());
         RetryPolicy::new(self.timeout, self.user.is_none() && self.client.is_renewable(&env))

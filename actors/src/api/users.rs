@@ -49,10 +49,16 @@ pub async fn change(
     if matches!(change, UserChange::EndSession { .. }) {
         tokens::require_version(state, ("sign-outs", version::SESSION_IDS), deadline).await?;
     }
-    tokens::check_own(state, |taken| {
-        taken.has_passwords
-            || !matches!(change, UserChange::SetPassword { .. } | UserChange::EndSession { .. })
-    })?;
+    let is_of_password = matches!(change, UserChange::SetPassword { .. } | UserChange::EndSession { .. });
+    tokens::check_own(state, |taken| taken.has_passwords || !is_of_password).map_err(
+        |refusal| match change {
+            UserChange::EndSession { .. } => WriteError::Following {
+                reason: "a standby takes its users from its source: to end a session, set the password there"
+                    .into(),
+            },
+            _ => refusal,
+        },
+    )?;
     // A node asks the leader about a user that it does not know, and nobody has a new role.
     let is_new = matches!(change, UserChange::AddUser { .. } | UserChange::AddRole { .. });
     let Applied { revision, result } =

@@ -168,7 +168,7 @@ impl Users {
         Ok(true)
     }
 
-    /// Leaves the revision as it is, because a sign-out must not outdate the JWTs of others.
+    /// Returns `false`, which leaves the revision of the users as it is, because a sign-out must not outdate the JWTs of others.
     fn end_session(&mut self, name: &str, id: u64) -> Changed {
         let user = Arc::make_mut(self.users.get_mut(name).ok_or(UserOutcome::UserNotFound)?);
         if let Some(password) = &mut user.password {

@@ -39,6 +39,10 @@ impl Effect {
 }
 
 impl DiffStyle {
+    pub fn is_given(self) -> bool {
+        self.lines || self.names_only
+    }
+
     /// Prints the changes, and returns their number. In JSON, they are the field `changes` after the fields of `head`.
     pub async fn print(
         self,

@@ -360,13 +360,13 @@ impl UndoArgs {
         self.cluster.output.print(&summary(total, revert), &UndoReport { times, ..total.clone() })
     }
 
-    /// The flags that choose the keys of this undo.
+    /// The flags that choose the cluster and the keys of this undo.
     fn key_flags(&self) -> Result<String, Failure> {
         let keys = match &self.key {
             Some(key) => format!("--key={}", shell_word(key.as_bytes())),
             None => prefix_flag(self.prefix.get()?),
         };
-        Ok(keys + if self.skip_leased { " --skip-leased" } else { "" })
+        Ok(self.cluster.endpoints_flag() + &keys + if self.skip_leased { " --skip-leased" } else { "" })
     }
 
     fn command(&self, back: Revisions) -> Result<String, Failure> {

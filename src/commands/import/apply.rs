@@ -34,8 +34,9 @@ pub struct Apply<'a> {
     pub condition: Option<Unchanged<'a>>,
     /// The prefix that the user has named, if any. The command that reverts the import needs the right to its prefix.
     pub folder: &'a [u8],
-    /// The undo of what was written so far.
-    pub written: Option<Revisions>,
+    pub endpoints_flag: String,
+    /// The undo of what was written so far: from the last write back to the state before the first.
+    pub undo: Option<Revisions>,
 }
 
 /// Chooses the changes for one walk over the plan.
@@ -57,10 +58,14 @@ impl Apply<'_> {
         let common = &self.plan.common_prefix;
         let common_folder = &common[..common.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1)];
         let covers_all = !self.folder.is_empty() && common.starts_with(self.folder);
-        Some(undo_command(&prefix_flag(if covers_all { self.folder } else { common_folder }), self.written?))
+        let keys = prefix_flag(if covers_all { self.folder } else { common_folder });
+        Some(undo_command(&format!("{}{keys}", self.endpoints_flag), self.undo?))
     }
 
     async fn write_all(&mut self) -> Result<(), Failure> {
+        if let Some(condition) = self.condition {
+            condition.check_replaced(self.plan)?;
+        }
         let mut batch = Batch::with_bytes_max(ATOMIC_BYTES_MAX);
         for is_taken in self.choose_walks().await? {
             for difference in self.plan.changes()? {
@@ -110,7 +115,7 @@ impl Apply<'_> {
 
     /// Writes the first batch, in one step with the check that the folder is unchanged.
     async fn write_first(&mut self, condition: Unchanged<'_>, changes: &[Change]) -> Result<(), Failure> {
-        // A full transaction has no room for a further comparison. That of the folder covers the key whose guard makes room.
+        // The comparison of the folder needs a place in the list. It also covers the last key, whose own comparison can therefore go.
         let mut txn = txn_of(changes);
         txn.when.truncate(TXN_LIST_MAX - 1);
         for _ in 0..ATTEMPTS_MAX {
@@ -135,8 +140,8 @@ impl Apply<'_> {
     }
 
     fn note_written(&mut self, revision: Revision) {
-        self.written =
-            Some(Revisions { from: revision, to: self.written.map_or(revision - 1, |earlier| earlier.to) });
+        self.undo =
+            Some(Revisions { from: revision, to: self.undo.map_or(revision - 1, |earlier| earlier.to) });
     }
 }
 
@@ -145,12 +150,26 @@ impl Unchanged<'_> {
     async fn check(self, cluster: &Cluster) -> Result<Revision, Failure> {
         match self.first_change(cluster, None).await? {
             (revision, None) => Ok(revision),
-            (_, Some(key)) => Err(Failure::Other(format!(
-                "not applied: {} has changed since revision {}: make a new plan with --dry-run",
-                show_key(&key),
-                self.since
-            ))),
+            (_, Some(key)) => Err(self.refusal(&key)),
         }
+    }
+
+    /// Fails if the plan replaces a key with a lease that was written since. [`Unchanged::check`] ignores such keys.
+    fn check_replaced(self, plan: &Plan<'_>) -> Result<(), Failure> {
+        for change in plan.changes()? {
+            let KeyDiff { key, before, .. } = change?;
+            if before.is_some_and(|state| state.lease.is_some() && state.revision > self.since) {
+                return Err(self.refusal(&key));
+            }
+        }
+        Ok(())
+    }
+
+    fn refusal(self, key: &[u8]) -> Failure {
+        let (key, since) = (show_key(key), self.since);
+        Failure::Other(format!(
+            "not applied: {key} has changed since revision {since}: make a new plan with --dry-run"
+        ))
     }
 
     /// Returns the revision `until`, by default the current one, and the first key that differs there.

@@ -89,7 +89,7 @@ impl ImportArgs {
     }
 
     async fn deploy_file(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
-        let deploy = self.deploy.check(self.added_prefix(), self.cluster.output)?;
+        let deploy = self.deploy.check(self.added_prefix(), &self.cluster)?;
         let mut collector = Collector::new(self.added_prefix());
         let mut records = self.records(input)?;
         for record in &mut records {
@@ -103,10 +103,9 @@ impl ImportArgs {
     }
 
     async fn deploy_directory(&self, cluster: &Cluster) -> Result<(), Failure> {
-        let deploy = self.deploy.check(self.added_prefix(), self.cluster.output)?;
+        let deploy = self.deploy.check(self.added_prefix(), &self.cluster)?;
         let mut collector = Collector::new(self.added_prefix());
-        let files =
-            directory::read(&self.file, self.added_prefix(), &self.format, |record| collector.add(record))?;
+        let files = directory::read(&self.file, self.added_prefix(), &self.format, &mut collector)?;
         deploy.run(cluster, collector.finish()?, ReadAs::Directory { files }).await
     }
 

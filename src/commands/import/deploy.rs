@@ -13,6 +13,7 @@ use super::apply::{Apply, Unchanged};
 use super::flags::Format;
 use super::plan::{Counts, Plan};
 use super::wanted::Wanted;
+use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::diff_output::{exit_if_different, DiffStyle};
 use crate::commands::output::{
     can_ask, confirm_unless, count, count_keys, print, shell_word, show_key, Output,
@@ -87,14 +88,22 @@ pub struct Deploy<'a> {
     /// The prefix of `--prune`, or else that of `--add-prefix`. It is empty if there is neither.
     folder: &'a [u8],
     output: Output,
+    endpoints_flag: String,
 }
 
 impl DeployArgs {
     pub fn is_wanted(&self) -> bool {
-        self.changed || self.prune.is_some() || self.dry_run || self.if_revision.is_some()
+        self.changed
+            || self.prune.is_some()
+            || self.dry_run
+            || self.if_revision.is_some()
+            || self.style.is_given()
     }
 
-    pub fn check<'a>(&'a self, added_prefix: &'a [u8], output: Output) -> Result<Deploy<'a>, Failure> {
+    pub fn check<'a>(&'a self, added_prefix: &'a [u8], cluster: &ClusterArgs) -> Result<Deploy<'a>, Failure> {
+        if self.style.is_given() && !self.dry_run && self.prune.is_none() {
+            return Err(Failure::usage("--names-only and --lines are for a plan: add --dry-run"));
+        }
         let pruned_prefix =
             self.prune.as_ref().map(|given| given.as_ref().map_or(added_prefix, |prefix| prefix.as_bytes()));
         let folder = pruned_prefix.unwrap_or(added_prefix);
@@ -106,7 +115,13 @@ impl DeployArgs {
                 Err(Failure::usage("--if-revision needs a folder: give --add-prefix app/ or --prune=app/"))
             }
             (false, true) => Err(Failure::usage("give --prune a prefix or --all, not both")),
-            _ => Ok(Deploy { args: self, pruned_prefix, folder, output }),
+            _ => Ok(Deploy {
+                args: self,
+                pruned_prefix,
+                folder,
+                output: cluster.output,
+                endpoints_flag: cluster.endpoints_flag(),
+            }),
         }
     }
 }
@@ -128,7 +143,14 @@ impl Deploy<'_> {
         if let Some(prefix) = self.pruned_prefix {
             self.confirm(cluster, &plan, prefix, read_as).await?;
         }
-        let mut apply = Apply { cluster, plan: &plan, condition, folder: self.folder, written: None };
+        let mut apply = Apply {
+            cluster,
+            plan: &plan,
+            condition,
+            folder: self.folder,
+            endpoints_flag: self.endpoints_flag.clone(),
+            undo: None,
+        };
         apply.run().await?;
         self.report(&apply, read_as)
     }
@@ -146,7 +168,7 @@ impl Deploy<'_> {
             self.show(plan, read_as, "").await?;
         }
         let odd_prefix = doubt_changed_prefix(&[cluster], prefix).await?.or_else(|| missing_slash(prefix));
-        warn_and_ask(odd_prefix.into_iter().chain(plan.doubt_of_input()), self.args.yes || asks)?;
+        warn_and_ask(odd_prefix.into_iter().chain(plan.doubts.iter().cloned()), self.args.yes || asks)?;
         confirm_unless(!asks || plan.counts.changes() == 0, "make these changes")
     }
 
@@ -169,7 +191,7 @@ impl Deploy<'_> {
     fn report(&self, apply: &Apply<'_>, read_as: ReadAs) -> Result<(), Failure> {
         let Counts { new, changed, equal, deleted } = apply.plan.counts;
         let imported = new + changed;
-        let revision = apply.written.map_or(apply.plan.revision(), |written| written.from);
+        let revision = apply.undo.map_or(apply.plan.revision(), |undo| undo.from);
         let revert = apply.revert_command();
         let outcome = match &revert {
             Some(revert) => format!("stored at revision {revision}\nto revert: {revert}"),
@@ -182,7 +204,7 @@ impl Deploy<'_> {
         );
         let json = json!({
             "imported": imported, "deleted": deleted, "equal": equal, "skipped": apply.plan.wanted.leased, "format": read_as.to_json(),
-            "revision": revision, "revert": apply.written, "revert_command": revert,
+            "revision": revision, "revert": apply.undo, "revert_command": revert,
         });
         self.output.print(&text, &json)
     }

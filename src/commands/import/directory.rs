@@ -17,6 +17,7 @@ use super::flags::FormatArgs;
 use super::record::{quote, Record};
 use super::records::Records;
 use super::upload::stopped_after;
+use super::wanted::Collector;
 use crate::failure::Failure;
 
 const NESTED_EXTENSIONS: [&str; 5] = ["yaml", "yml", "json", "jsonc", "toml"];
@@ -24,12 +25,12 @@ const NESTED_EXTENSIONS: [&str; 5] = ["yaml", "yml", "json", "jsonc", "toml"];
 const KEYS_MAX: usize = 4_000_000;
 const ENTRIES_MAX: usize = 1_000_000;
 
-/// Passes the records of all files to `add`, and returns the number of files.
+/// Passes the records of all files to the collector, and returns the number of files.
 pub fn read(
     root: &Path,
     prefix: &[u8],
     args: &FormatArgs,
-    mut add: impl FnMut(Record) -> Result<(), Failure>,
+    collector: &mut Collector<'_>,
 ) -> Result<u64, Failure> {
     if args.names_a_format() {
         return Err(Failure::usage(
@@ -41,7 +42,15 @@ pub fn read(
     let mut origins = HashMap::new();
     for (number, name) in files.iter().enumerate() {
         let path = root.join(name);
-        for record in read_file(&path, name, prefix, args)? {
+        let records = match folder_of(name, prefix).filter(|_| args.flatten) {
+            Some(folder) => {
+                let records = read_nested(&path, &folder, args)?;
+                collector.note_nested_file(&path, folder, &records);
+                records
+            }
+            None => vec![read_whole(&path, [prefix, name.as_os_str().as_bytes()].concat())?],
+        };
+        for record in records {
             if let Some(other) = origins.insert(xxh3_128(record.key.as_bytes()), number) {
                 let key = quote(record.key.as_bytes());
                 return Err(refusal(
@@ -55,29 +64,31 @@ pub fn read(
                     format!("it has more than {KEYS_MAX} keys: import its folders one by one"),
                 ));
             }
-            add(record)?;
+            collector.add(record)?;
         }
     }
     Ok(files.len() as u64)
 }
 
-/// `name` is the path of the file within the directory.
-fn read_file(path: &Path, name: &Path, prefix: &[u8], args: &FormatArgs) -> Result<Vec<Record>, Failure> {
+/// Returns the folder for the keys of a file, if its format is nested. `name` is the path of the file within the directory.
+fn folder_of(name: &Path, prefix: &[u8]) -> Option<Vec<u8>> {
+    let extension = name.extension()?;
+    let is_nested = NESTED_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known));
+    is_nested.then(|| [prefix, name.with_extension("").as_os_str().as_bytes(), b"/"].concat())
+}
+
+fn read_nested(path: &Path, folder: &[u8], args: &FormatArgs) -> Result<Vec<Record>, Failure> {
     let file = File::open(path).map_err(|error| refusal(path, error))?;
-    let has_extension =
-        |extension: &OsStr| NESTED_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known));
-    if args.flatten && name.extension().is_some_and(has_extension) {
-        let folder = [prefix, name.with_extension("").as_os_str().as_bytes(), b"/"].concat();
-        let records =
-            Records::new(file, name, args).and_then(|records| records.with_prefix(&folder).collect());
-        return records.map_err(|error| refusal(path, error));
-    }
+    let records = Records::new(file, path, args).and_then(|records| records.with_prefix(folder).collect());
+    records.map_err(|error| refusal(path, error))
+}
+
+fn read_whole(path: &Path, key: Vec<u8>) -> Result<Record, Failure> {
     let mut value = Vec::new();
-    file.take(VALUE_BYTES_MAX_MAX as u64 + 1)
-        .read_to_end(&mut value)
-        .map_err(|error| refusal(path, error))?;
-    let key = [prefix, name.as_os_str().as_bytes()].concat();
-    Ok(vec![Record::new(1, key.into(), value.into()).map_err(|error| refusal(path, error))?])
+    let read =
+        File::open(path).and_then(|file| file.take(VALUE_BYTES_MAX_MAX as u64 + 1).read_to_end(&mut value));
+    read.map_err(|error| refusal(path, error))?;
+    Record::new(1, key.into(), value.into()).map_err(|error| refusal(path, error))
 }
 
 /// Returns the paths of the files within the directory, in order. Names that begin with a dot, such as `.git`, are left out.

@@ -2,14 +2,17 @@
 //!
 //! Invariant: a plan has the keys of one revision. It deletes only keys with the pruned prefix, and none that has a lease.
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use serde::Serialize;
 use vaultdb_client::{Cluster, KeyDiff, Txn};
 use vaultdb_kv::{KeyBounds, Revision};
 
-use super::wanted::Wanted;
+use super::wanted::{NestedFile, Wanted};
 use crate::commands::data::diff_output::Effect;
+use crate::commands::output::count_keys;
 use crate::commands::prefix::unless_refused;
 use crate::commands::saved::{SortedKeys, Spool};
 use crate::failure::Failure;
@@ -28,6 +31,8 @@ pub struct Plan<'a> {
     pub counts: Counts,
     /// All changed keys begin with this.
     pub common_prefix: Bytes,
+    /// Warnings that the input may be the result of a failed step.
+    pub doubts: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -41,6 +46,34 @@ pub struct Counts {
 impl Counts {
     pub fn changes(self) -> u64 {
         self.new + self.changed + self.deleted
+    }
+
+    fn add(&mut self, change: &KeyDiff) {
+        match Effect::of(change) {
+            Effect::New => self.new += 1,
+            Effect::Changed => self.changed += 1,
+            Effect::Deleted => self.deleted += 1,
+        }
+    }
+
+    /// Returns a warning if most keys would be pruned, and the input could be an error response. Settings may have a key such as
+    /// `status`, too, so its name alone raises no doubt.
+    fn doubt(self, error_name: Option<&str>) -> Option<String> {
+        let Self { new, changed, equal, deleted } = self;
+        let kept = changed + equal;
+        if deleted <= kept {
+            return None;
+        }
+        if kept == 0 && deleted > new {
+            return Some(format!(
+                "the input has none of the {deleted} existing keys, so --prune would delete them all"
+            ));
+        }
+        Some(format!(
+            "{}, the input could be an error response, and --prune would delete {deleted} of {} keys",
+            error_name?,
+            deleted + kept
+        ))
     }
 }
 
@@ -79,20 +112,28 @@ impl<'a> Plan<'a> {
             ));
         }
         let current = read_current(cluster, &wanted.keys, &input, pruned_prefix).await?;
-        let mut plan =
-            Self { wanted, current, pruned_prefix, counts: Counts::default(), common_prefix: Bytes::new() };
+        let mut plan = Self {
+            wanted,
+            current,
+            pruned_prefix,
+            counts: Counts::default(),
+            common_prefix: Bytes::new(),
+            doubts: Vec::new(),
+        };
         let (mut counts, mut changed) = (Counts::default(), Extent::default());
+        let mut folders: HashMap<_, _> =
+            plan.wanted.nested_files.iter().map(|file| (&file.folder[..], Counts::default())).collect();
         for change in plan.changes()? {
             let change = change?;
             changed.add(&change.key);
-            match Effect::of(&change) {
-                Effect::New => counts.new += 1,
-                Effect::Changed => counts.changed += 1,
-                Effect::Deleted => counts.deleted += 1,
+            counts.add(&change);
+            for folder in folders_of(&change.key) {
+                folders.get_mut(folder).into_iter().for_each(|counts| counts.add(&change));
             }
         }
         plan.counts = Counts { equal: input.keys - counts.new - counts.changed, ..counts };
         plan.common_prefix = changed.prefix;
+        plan.doubts = plan.find_doubts(&folders)?;
         Ok(plan)
     }
 
@@ -113,25 +154,32 @@ impl<'a> Plan<'a> {
             .filter(move |change| change.as_ref().map_or(true, is_planned)))
     }
 
-    /// Returns a warning if most keys would be pruned, and the input could be an error response. Settings may have a key such as
-    /// `status`, too, so its name alone raises no doubt.
-    pub fn doubt_of_input(&self) -> Option<String> {
-        let Counts { new, changed, equal, deleted } = self.counts;
-        let kept = changed + equal;
-        if deleted <= kept {
-            return None;
+    /// Judges the input as a whole, and each nested file like an input of its own.
+    fn find_doubts(&self, folders: &HashMap<&[u8], Counts>) -> Result<Vec<String>, Failure> {
+        let mut doubts = Vec::from_iter(self.counts.doubt(self.wanted.error_name.as_deref()));
+        for NestedFile { path, folder, keys, error_name } in &self.wanted.nested_files {
+            let counts = folders[&folder[..]];
+            if *keys == 0 && counts.deleted > 0 {
+                let lost = count_keys(counts.deleted);
+                return Err(Failure::Other(format!(
+                    "{path} is empty, so --prune would delete {lost}. If you mean that, delete the file"
+                )));
+            }
+            // The folder may also have the new and changed keys of other files.
+            let equal = keys.saturating_sub(counts.new + counts.changed);
+            doubts.extend(
+                Counts { equal, ..counts }
+                    .doubt(error_name.as_deref())
+                    .map(|doubt| format!("{path}: {doubt}")),
+            );
         }
-        if kept == 0 && deleted > new {
-            return Some(format!(
-                "the input has none of the {deleted} existing keys, so --prune would delete them all"
-            ));
-        }
-        let name = self.wanted.error_name.as_ref()?;
-        Some(format!(
-            "{name}, the input could be an error response, and --prune would delete {deleted} of {} keys",
-            deleted + kept
-        ))
+        Ok(doubts)
     }
+}
+
+/// Returns the prefixes of a key that end with a slash.
+fn folders_of(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    (1..=key.len()).map(|end| &key[..end]).filter(|prefix| prefix.ends_with(b"/"))
 }
 
 /// Reads all keys with the pruned prefix, and all keys of the input. The result may have further keys.

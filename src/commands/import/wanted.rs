@@ -1,5 +1,7 @@
 //! The keys that an input asks for, each with its last value, in the order of their names.
 
+use std::path::Path;
+
 use vaultdb_client::Versioned;
 use vaultdb_kv::KeyBounds;
 
@@ -14,6 +16,7 @@ pub struct Collector<'a> {
     added_prefix: &'a [u8],
     leased: u64,
     error_name: Option<String>,
+    nested_files: Vec<NestedFile>,
 }
 
 pub struct Wanted {
@@ -22,27 +25,55 @@ pub struct Wanted {
     pub leased: u64,
     /// The place and the name of the first key that an error response could have.
     pub error_name: Option<String>,
+    pub nested_files: Vec<NestedFile>,
+}
+
+/// A file of a directory that stands for a folder of keys.
+pub struct NestedFile {
+    pub path: String,
+    pub folder: Vec<u8>,
+    pub keys: u64,
+    /// See [`Wanted::error_name`].
+    pub error_name: Option<String>,
 }
 
 impl<'a> Collector<'a> {
     pub fn new(added_prefix: &'a [u8]) -> Self {
-        Self { spool: Spool::new(&KeyBounds::default()), added_prefix, leased: 0, error_name: None }
+        let spool = Spool::new(&KeyBounds::default());
+        Self { spool, added_prefix, leased: 0, error_name: None, nested_files: Vec::new() }
     }
 
-    pub fn add(&mut self, Record { line, key, value, is_leased }: Record) -> Result<(), Failure> {
-        if is_leased {
+    pub fn add(&mut self, record: Record) -> Result<(), Failure> {
+        if record.is_leased {
             self.leased += 1;
             return Ok(());
         }
-        let name = &key.as_bytes()[self.added_prefix.len()..];
-        if self.error_name.is_none() && is_error_name(name) {
-            self.error_name = Some(format!("line {line}: with {}", quote(name)));
+        if self.error_name.is_none() {
+            self.error_name = error_name(&record, self.added_prefix);
         }
-        self.spool
-            .set(key.as_bytes(), Some(Versioned { value, revision: 0, created: 0, version: 0, lease: None }))
+        let state = Versioned { value: record.value, revision: 0, created: 0, version: 0, lease: None };
+        self.spool.set(record.key.as_bytes(), Some(state))
+    }
+
+    /// Remembers that these records are one file. The caller also adds each of them.
+    pub fn note_nested_file(&mut self, path: &Path, folder: Vec<u8>, records: &[Record]) {
+        let error_name = records.iter().find_map(|record| error_name(record, &folder));
+        self.nested_files.push(NestedFile {
+            path: path.display().to_string(),
+            folder,
+            keys: records.len() as u64,
+            error_name,
+        });
     }
 
     pub fn finish(self) -> Result<Wanted, Failure> {
-        Ok(Wanted { keys: self.spool.finish(0)?, leased: self.leased, error_name: self.error_name })
+        let Self { spool, leased, error_name, nested_files, .. } = self;
+        Ok(Wanted { keys: spool.finish(0)?, leased, error_name, nested_files })
     }
+}
+
+/// Returns the place and the name of a key within a folder, if an error response could have it.
+fn error_name(Record { line, key, .. }: &Record, folder: &[u8]) -> Option<String> {
+    let name = &key.as_bytes()[folder.len()..];
+    is_error_name(name).then(|| format!("line {line}: with {}", quote(name)))
 }

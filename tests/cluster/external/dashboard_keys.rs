@@ -235,7 +235,7 @@ fn token_for_a_prefix_can_browse_it() {
     browser.tab_to("#token");
     browser.type_text(token);
     browser.press("Enter");
-    browser.wait_text("#tree", "Enter a prefix");
+    browser.wait_text("#table-rows", "shared");
     open_key(&mut browser, "app/own");
     browser.wait_text("#key-command", "Bearer $VAULTDB_TOKEN");
     assert!(!browser.eval("document.body.outerHTML").to_string().contains(token));
@@ -244,14 +244,9 @@ fn token_for_a_prefix_can_browse_it() {
     open_key(&mut browser, "app/shared");
     put(&cluster, "app/shared", b"live");
     browser.wait_text("#key-value", "live");
-    append(&mut browser, "2");
-    browser.wait_text("#editor-result", "Not saved: the token has no grant");
+    assert_eq!(browser.eval("document.querySelector('#key-edit').offsetParent"), Value::Null);
     browser.eval("location.hash = 'usage'");
     browser.reload();
-    browser.wait_text("#usage-result", "Enter a prefix");
-    browser.tab_to("#usage-prefix");
-    browser.type_text("app/");
-    browser.press("Enter");
     browser.wait_text("#usage-total", "2 keys");
 }
 

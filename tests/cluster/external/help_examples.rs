@@ -43,7 +43,7 @@ fn as_step(example: &str) -> String {
         Some("-id") => return example.to_owned(),
         // At their full length, the benchmarks would saturate the machine for a minute.
         Some("bench") => example.replace(" --duration 30s", "") + " --duration 1s --warmup 0s --keys 100",
-        Some("run") => format!("vaultdb put shop/color blue && {example}"),
+        Some("run") => format!("vaultdb put common/color red && vaultdb put shop/color blue && {example}"),
         Some("watch") => {
             format!("{example} & until [ -e reloaded ]; do vaultdb put nginx/a 1; sleep 0.1; done; kill $!")
         }

@@ -104,11 +104,19 @@ fn a_live_node_tells_all_that_it_promises() {
             "docs/reference/metrics.md has another {name}, or none"
         );
     }
-    // The first scrub begins a minute after the start, and this node has no repair, certificate, source or archive.
+    // The first scrub begins a minute after the start, and this node has no repair, certificate, token, source or archive.
     let is_absent = |name: &str| {
-        ["_integrity_last_", "_certificate_", "_follow_lag_", "_copied_keys", "_source_keys", "_backup_"]
-            .iter()
-            .any(|part| name.contains(part))
+        [
+            "_integrity_last_",
+            "_certificate_",
+            "_token_",
+            "_follow_lag_",
+            "_copied_keys",
+            "_source_keys",
+            "_backup_",
+        ]
+        .iter()
+        .any(|part| name.contains(part))
     };
     for name in documented.keys().filter(|name| !is_absent(name)) {
         assert!(families.contains_key(name), "{name} is documented, but the leader does not report it");

@@ -120,8 +120,9 @@ fn backups_and_archives_keep_authors_and_notes() {
     let (file, bare, archive) = (path("file"), path("bare"), path("archive/"));
     output_of(&cluster, &format!("put app/old 1 -m {NOTE}"));
     compact(&cluster);
+    let since = cluster.status(0).revision();
     std::fs::create_dir(&archive).unwrap();
-    output_of(&cluster, &format!("config set backup_to {archive}"));
+    fails(&mut client(&cluster, &["config", "set", "backup_to", &archive]), 0, &[]);
     let is_archived = |cluster: &Cluster| {
         let list = vaultdb().args(["backup", "list", &archive]).output().unwrap();
         let list = String::from_utf8(list.stdout).unwrap();
@@ -138,10 +139,10 @@ fn backups_and_archives_keep_authors_and_notes() {
         output_of(&cluster, line);
     }
     let history = json_of(&mut client(&cluster, &["history", "app/new"]))["versions"].take();
-    let log = output_of(&cluster, "log app/ --output json");
+    let log = output_of(&cluster, &format!("log app/ --output json --since {since}"));
     let expected = ["app/old", "app/new"].map(|key| stored(&cluster, 0, key));
     eventually("the changes are archived", LIMIT, || is_archived(&cluster));
-    output_of(&cluster, &format!("backup save {file}"));
+    fails(&mut client(&cluster, &["backup", "save", &file]), 0, &[]);
     assert!(client(&cluster, &["backup", "save", &bare, "--without-credentials"])
         .output()
         .unwrap()

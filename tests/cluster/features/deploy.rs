@@ -73,6 +73,36 @@ fn a_directory_with_a_key_in_two_files_or_a_link_to_a_secret_is_refused() {
 }
 
 #[test]
+fn a_file_of_a_directory_that_is_empty_or_an_error_response_prunes_nothing() {
+    let cluster = Cluster::start(1);
+    write(&cluster, "db.json", r#"{"host": "a", "port": 1, "pool": 2}"#);
+    write(&cluster, "web.yaml", "a: 1\nb: 2\nc: 3\nd: 4\n");
+    let revision = report(&cluster, "")["revision"].clone();
+    for text in ["", "{}", r#"{"error": "not found"}"#, r#"{"host": "a", "status": 503}"#] {
+        write(&cluster, "db.json", text);
+        fails(&mut deploy(&cluster, ""), 1, &["config/db.json"]);
+    }
+    assert_eq!(revision, cluster.status(0).revision());
+    write(&cluster, "db.json", r#"{"host": "a"}"#);
+    write(&cluster, "new.yaml", "");
+    assert_eq!(report(&cluster, "")["deleted"], 2);
+}
+
+#[test]
+fn the_command_that_reverts_names_the_endpoints_that_were_given() {
+    let cluster = Cluster::start(1);
+    let flag = format!("--endpoints=localhost:{}", cluster.port(0));
+    write(&cluster, "a.yaml", "b: 1\n");
+    let applied = report(&cluster, &flag);
+    let revert = applied["revert_command"].as_str().unwrap().replace('\'', "");
+    let mut undo = client(&cluster, &[]);
+    undo.args(revert.split(' ').skip(1)).env_remove("VAULTDB_ENDPOINTS");
+    let undone = String::from_utf8(succeeds(&mut undo)).unwrap().replace('\'', "");
+    assert!(undone.contains(&format!("to revert: vaultdb undo {flag} --prefix=prod/")), "{undone}");
+    assert_eq!(output_of(&cluster, "ls"), "");
+}
+
+#[test]
 fn a_plan_is_the_diff_of_its_import_and_shows_no_other_value() {
     let cluster = Cluster::start(1);
     let file = |last, other| format!("password: hunter2\nlong: {}{last}\n{other}: x\n", "a".repeat(300));
@@ -85,6 +115,7 @@ fn a_plan_is_the_diff_of_its_import_and_shows_no_other_value() {
     let changes = report(&cluster, "--dry-run --names-only")["changes"].take();
     assert_eq!(changes[2], json!({ "key": "prod/a/long", "change": "changed" }));
     fails(&mut deploy(&cluster, "--dry-run --exit-code"), 4, &[]);
+    fails(client(&cluster, &["import", "--names-only"]).stdin(input("a=1")), 2, &["--dry-run"]);
 
     printed(&cluster, "");
     let diff = output_of(&cluster, &format!("diff prod/ --from {before}"));
@@ -114,6 +145,12 @@ fn an_apply_fails_if_the_folder_has_changed_since_its_plan() {
         assert_eq!(cluster.status(0).revision(), before + 1);
         output_of(&cluster, &format!("undo prod/ --to {before}"));
     }
+
+    write(&cluster, "c.yaml", "leader: file\n");
+    let planned = condition();
+    output_of(&cluster, "put prod/c/leader program --ttl 1h");
+    fails(&mut deploy(&cluster, &planned), 1, &["not applied", "prod/c/leader"]);
+    fs::remove_file(cluster.dir().join("config/c.yaml")).unwrap();
 
     let planned = condition();
     output_of(&cluster, "put production 1");

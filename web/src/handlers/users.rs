@@ -201,6 +201,7 @@ async fn parse_change(
 }
 
 /// Whoever has only stolen a session must not be able to take the account over. The guesses count like those of a sign-in.
+/// An admin is not asked, because it may set any password.
 async fn check_current_password(
     worker: &Worker,
     call: Call<'_>,
