@@ -105,13 +105,16 @@ fn write(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
-/// Quotes bytes for a command line that the user can paste.
+/// Quotes bytes for a command line that the user can paste. Only those that need an escape get `$'…'`, which some shells lack.
 pub fn shell_word(bytes: &[u8]) -> String {
-    match !bytes.is_empty()
-        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.:".contains(byte))
+    let escaped = bytes.escape_ascii().to_string();
+    if !bytes.is_empty() && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.:,".contains(byte))
     {
-        true => bytes.escape_ascii().to_string(),
-        false => format!("$'{}'", bytes.escape_ascii()),
+        escaped
+    } else if escaped.len() == bytes.len() {
+        format!("'{escaped}'")
+    } else {
+        format!("$'{escaped}'")
     }
 }
 

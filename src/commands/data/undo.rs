@@ -298,7 +298,7 @@ impl UndoArgs {
             ),
         };
         let archive = archive_location(cluster).await;
-        Ok(advise_source(archive, &self.key_flags()?, fixed(to), &last_flags) + warning)
+        Ok(advise_source(archive, &self.target_flags()?, fixed(to), &last_flags) + warning)
     }
 
     /// Prints the revisions that the times of a diff have meant. A time of day is refused if the clocks differ.
@@ -361,7 +361,7 @@ impl UndoArgs {
     }
 
     /// The flags that choose the cluster and the keys of this undo.
-    fn key_flags(&self) -> Result<String, Failure> {
+    fn target_flags(&self) -> Result<String, Failure> {
         let keys = match &self.key {
             Some(key) => format!("--key={}", shell_word(key.as_bytes())),
             None => prefix_flag(self.prefix.get()?),
@@ -370,7 +370,7 @@ impl UndoArgs {
     }
 
     fn command(&self, back: Revisions) -> Result<String, Failure> {
-        Ok(undo_command(&self.key_flags()?, back))
+        Ok(undo_command(&self.target_flags()?, back))
     }
 
     /// The command that repeats this undo with the same two states.
@@ -392,7 +392,7 @@ impl UndoArgs {
             .into_iter()
             .filter_map(|(flag, value)| Some(format!(" --{flag}={}", shell_word(value?.as_bytes()))));
         let switch = if *backup_machine_credentials { " --backup-machine-credentials" } else { "" };
-        Ok(format!("vaultdb undo {}{}{switch}", self.key_flags()?, String::from_iter(words)))
+        Ok(format!("vaultdb undo {}{}{switch}", self.target_flags()?, String::from_iter(words)))
     }
 }
 
@@ -404,8 +404,8 @@ pub fn prefix_flag(prefix: &[u8]) -> String {
     }
 }
 
-pub fn undo_command(key_flags: &str, Revisions { from, to }: Revisions) -> String {
-    format!("vaultdb undo {key_flags} --from {from} --to {to}")
+pub fn undo_command(target_flags: &str, Revisions { from, to }: Revisions) -> String {
+    format!("vaultdb undo {target_flags} --from {from} --to {to}")
 }
 
 /// The node would find a key with a lease only after it has undone others.
@@ -425,8 +425,13 @@ fn unfinished(failure: &Failure, total: &UndoReport, again: &str, keeping_flag: 
 }
 
 /// Returns the commands that take the state of `to` from a backup or an archive.
-fn advise_source(archive: Option<ArchiveLocation>, key_flags: &str, to: Moment, last_flags: &str) -> String {
-    let undo = format!("vaultdb undo {key_flags}");
+fn advise_source(
+    archive: Option<ArchiveLocation>,
+    target_flags: &str,
+    to: Moment,
+    last_flags: &str,
+) -> String {
+    let undo = format!("vaultdb undo {target_flags}");
     let Some(ArchiveLocation { url, is_encrypted }) = archive else {
         // A backup refuses `--to`. An archive needs it, or it would give its newest state.
         return format!(

@@ -16,7 +16,7 @@ use super::wanted::Wanted;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::diff_output::{exit_if_different, DiffStyle};
 use crate::commands::output::{
-    can_ask, confirm_unless, count, count_keys, print, shell_word, show_key, Output,
+    can_ask, confirm_unless, count, count_keys, print, remark, shell_word, show_key, Output,
 };
 use crate::commands::pages::Paged;
 use crate::commands::prefix::{doubt_changed_prefix, warn_and_ask};
@@ -131,6 +131,9 @@ impl Deploy<'_> {
         let plan = Plan::new(cluster, wanted, self.pruned_prefix).await?;
         if self.args.dry_run {
             self.show(&plan, read_as, ". Nothing was written").await?;
+            for doubt in &plan.doubts {
+                remark(&format!("{doubt}. In a script, the import needs --yes"));
+            }
             return exit_if_different(self.args.exit_code, plan.counts.changes());
         }
         let condition = self.args.if_revision.map(|since| Unchanged { folder: self.folder, since });

@@ -10,7 +10,7 @@ use serde::Serialize;
 use vaultdb_client::{Cluster, KeyDiff, Txn};
 use vaultdb_kv::{KeyBounds, Revision};
 
-use super::wanted::{NestedFile, Wanted};
+use super::wanted::{NestedFiles, Wanted};
 use crate::commands::data::diff_output::Effect;
 use crate::commands::output::count_keys;
 use crate::commands::prefix::unless_refused;
@@ -122,13 +122,15 @@ impl<'a> Plan<'a> {
         };
         let (mut counts, mut changed) = (Counts::default(), Extent::default());
         let mut folders: HashMap<_, _> =
-            plan.wanted.nested_files.iter().map(|file| (&file.folder[..], Counts::default())).collect();
+            plan.wanted.nested_files.keys().map(|folder| (&folder[..], Counts::default())).collect();
         for change in plan.changes()? {
             let change = change?;
             changed.add(&change.key);
             counts.add(&change);
-            for folder in folders_of(&change.key) {
-                folders.get_mut(folder).into_iter().for_each(|counts| counts.add(&change));
+            // A key counts only for the innermost file: `shop/db/host` for `shop/db.yaml`, and not for `shop.yaml`.
+            let innermost = folders_of(&change.key).find(|folder| folders.contains_key(folder));
+            if let Some(counts) = innermost.and_then(|folder| folders.get_mut(folder)) {
+                counts.add(&change);
             }
         }
         plan.counts = Counts { equal: input.keys - counts.new - counts.changed, ..counts };
@@ -157,15 +159,14 @@ impl<'a> Plan<'a> {
     /// Judges the input as a whole, and each nested file like an input of its own.
     fn find_doubts(&self, folders: &HashMap<&[u8], Counts>) -> Result<Vec<String>, Failure> {
         let mut doubts = Vec::from_iter(self.counts.doubt(self.wanted.error_name.as_deref()));
-        for NestedFile { path, folder, keys, error_name } in &self.wanted.nested_files {
-            let counts = folders[&folder[..]];
+        for (folder, NestedFiles { paths, keys, error_name }) in &self.wanted.nested_files {
+            let (counts, path) = (folders[&folder[..]], paths.join(" and "));
             if *keys == 0 && counts.deleted > 0 {
                 let lost = count_keys(counts.deleted);
                 return Err(Failure::Other(format!(
                     "{path} is empty, so --prune would delete {lost}. If you mean that, delete the file"
                 )));
             }
-            // The folder may also have the new and changed keys of other files.
             let equal = keys.saturating_sub(counts.new + counts.changed);
             doubts.extend(
                 Counts { equal, ..counts }
@@ -177,9 +178,9 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Returns the prefixes of a key that end with a slash.
+/// Returns the prefixes of a key that end with a slash, the longest first.
 fn folders_of(key: &[u8]) -> impl Iterator<Item = &[u8]> {
-    (1..=key.len()).map(|end| &key[..end]).filter(|prefix| prefix.ends_with(b"/"))
+    (1..=key.len()).rev().map(|end| &key[..end]).filter(|prefix| prefix.ends_with(b"/"))
 }
 
 /// Reads all keys with the pruned prefix, and all keys of the input. The result may have further keys.

@@ -1,5 +1,6 @@
 //! The keys that an input asks for, each with its last value, in the order of their names.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use vaultdb_client::Versioned;
@@ -16,7 +17,7 @@ pub struct Collector<'a> {
     added_prefix: &'a [u8],
     leased: u64,
     error_name: Option<String>,
-    nested_files: Vec<NestedFile>,
+    nested_files: BTreeMap<Vec<u8>, NestedFiles>,
 }
 
 pub struct Wanted {
@@ -25,13 +26,14 @@ pub struct Wanted {
     pub leased: u64,
     /// The place and the name of the first key that an error response could have.
     pub error_name: Option<String>,
-    pub nested_files: Vec<NestedFile>,
+    /// The files by their folders.
+    pub nested_files: BTreeMap<Vec<u8>, NestedFiles>,
 }
 
-/// A file of a directory that stands for a folder of keys.
-pub struct NestedFile {
-    pub path: String,
-    pub folder: Vec<u8>,
+/// The files of a directory that stand for one folder of keys, such as `db.json` and `db.yaml`.
+#[derive(Default)]
+pub struct NestedFiles {
+    pub paths: Vec<String>,
     pub keys: u64,
     /// See [`Wanted::error_name`].
     pub error_name: Option<String>,
@@ -40,7 +42,7 @@ pub struct NestedFile {
 impl<'a> Collector<'a> {
     pub fn new(added_prefix: &'a [u8]) -> Self {
         let spool = Spool::new(&KeyBounds::default());
-        Self { spool, added_prefix, leased: 0, error_name: None, nested_files: Vec::new() }
+        Self { spool, added_prefix, leased: 0, error_name: None, nested_files: BTreeMap::new() }
     }
 
     pub fn add(&mut self, record: Record) -> Result<(), Failure> {
@@ -58,12 +60,10 @@ impl<'a> Collector<'a> {
     /// Remembers that these records are one file. The caller also adds each of them.
     pub fn note_nested_file(&mut self, path: &Path, folder: Vec<u8>, records: &[Record]) {
         let error_name = records.iter().find_map(|record| error_name(record, &folder));
-        self.nested_files.push(NestedFile {
-            path: path.display().to_string(),
-            folder,
-            keys: records.len() as u64,
-            error_name,
-        });
+        let files = self.nested_files.entry(folder).or_default();
+        files.paths.push(path.display().to_string());
+        files.keys += records.len() as u64;
+        files.error_name = files.error_name.take().or(error_name);
     }
 
     pub fn finish(self) -> Result<Wanted, Failure> {

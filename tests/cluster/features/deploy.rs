@@ -82,22 +82,29 @@ fn a_file_of_a_directory_that_is_empty_or_an_error_response_prunes_nothing() {
         write(&cluster, "db.json", text);
         fails(&mut deploy(&cluster, ""), 1, &["config/db.json"]);
     }
+    fails(&mut deploy(&cluster, "--dry-run"), 0, &["config/db.json", "needs --yes"]);
+    // The keys of a file within the folder are not taken for keys that the outer file has kept.
+    write(&cluster, "db/inner.yaml", "a: 1\nb: 2\nc: 3\n");
+    write(&cluster, "db.json", r#"{"foo": "rate limit"}"#);
+    fails(&mut deploy(&cluster, ""), 1, &["config/db.json"]);
     assert_eq!(revision, cluster.status(0).revision());
     write(&cluster, "db.json", r#"{"host": "a"}"#);
     write(&cluster, "new.yaml", "");
+    assert_eq!(report(&cluster, "")["deleted"], 2);
+    write(&cluster, "db/inner.yaml", "a: 1\n");
     assert_eq!(report(&cluster, "")["deleted"], 2);
 }
 
 #[test]
 fn the_command_that_reverts_names_the_endpoints_that_were_given() {
     let cluster = Cluster::start(1);
-    let flag = format!("--endpoints=localhost:{}", cluster.port(0));
+    let flag = format!("--endpoints=localhost:{0},127.0.0.1:{0}", cluster.port(0));
     write(&cluster, "a.yaml", "b: 1\n");
     let applied = report(&cluster, &flag);
-    let revert = applied["revert_command"].as_str().unwrap().replace('\'', "");
+    let revert = applied["revert_command"].as_str().unwrap();
     let mut undo = client(&cluster, &[]);
     undo.args(revert.split(' ').skip(1)).env_remove("VAULTDB_ENDPOINTS");
-    let undone = String::from_utf8(succeeds(&mut undo)).unwrap().replace('\'', "");
+    let undone = String::from_utf8(succeeds(&mut undo)).unwrap();
     assert!(undone.contains(&format!("to revert: vaultdb undo {flag} --prefix=prod/")), "{undone}");
     assert_eq!(output_of(&cluster, "ls"), "");
 }
