@@ -47,7 +47,7 @@ struct CommandLine {
 pub enum CommandArgs {
     Dev(Dev),
     #[command(flatten)]
-    Client(ClientCommand),
+    Client(Box<ClientCommand>),
     Token(TokenArgs),
     Backup(BackupArgs),
     Restore(RestoreArgs),
