@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::features::supervisor::as_first_process;
 use crate::support::commands::{client, input, output_of, succeeds, Running};
-use crate::support::{eventually, Cluster, Plan};
+use crate::support::{eventually, ports, Cluster, Plan};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const CHANGES: usize = 20;
@@ -52,7 +52,7 @@ fn every_request_in_flight_is_answered_through_changes_new_credentials_and_a_kil
     output_of(&cluster, "put app/N 0");
     let servers =
         [&["--token-file", "token"][..], &["--user", "ada", "--password-file", "password"]].map(|access| {
-            let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, ports::free()));
             let server = format!("{}/gunicorn --workers 2 --bind {address} app:app", tools.trim_end());
             let script = format!("echo starting $N; {server}; true");
             let args = [&["run", "app/", "--restart"], access, &["--", "sh", "-c", &script]].concat();

@@ -1,11 +1,12 @@
 //! The command line: exit codes, one-line errors, and the lock on the data directory.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use crate::support::ports;
 
 /// Maximum time until a node has locked its directory.
 const START_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -151,7 +152,7 @@ fn bench_without_a_node() {
     for (args, named) in cases {
         assert_usage_error(&run(&[&["bench"], *args].concat()), named);
     }
-    let output = run(&["bench", "--endpoints", &format!("127.0.0.1:{}", free_port())]);
+    let output = run(&["bench", "--endpoints", &format!("127.0.0.1:{}", ports::free())]);
     assert_eq!(output.status.code(), Some(1));
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(stderr.lines().count() == 1 && stderr.contains("can be reached"), "{stderr}");
@@ -161,7 +162,7 @@ fn bench_without_a_node() {
 
 #[test]
 fn probe_without_a_node() {
-    let port = free_port();
+    let port = ports::free();
     let url = format!("http://127.0.0.1:{port}/livez");
     let output = run(&["probe", "--url", &url]);
     assert_eq!(output.status.code(), Some(1));
@@ -183,12 +184,8 @@ impl Drop for Node {
     }
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port").port()
-}
-
 fn node_command(dir: &Path) -> Command {
-    let (haddr, raddr) = (format!("127.0.0.1:{}", free_port()), format!("127.0.0.1:{}", free_port()));
+    let (haddr, raddr) = (format!("127.0.0.1:{}", ports::free()), format!("127.0.0.1:{}", ports::free()));
     let mut command = vaultdb(&["-id", "n", "-haddr", &haddr, "-raddr", &raddr]);
     command.arg(dir);
     command

@@ -1,8 +1,10 @@
 //! Tests of the harness: the history check detects lost and resurrected writes, the client distinguishes unsent
-//! requests from lost responses, and cut links deliver nothing.
+//! requests from lost responses, free ports can be used, and cut links deliver nothing.
 
 use std::io::{Read, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -93,6 +95,28 @@ fn client_reads_every_framing() {
     assert_eq!((third.status, third.body.len()), (404, 0));
     assert!(matches!(client.send(&Request::get("/")), Err(Failure::Lost(_))));
     assert!(matches!(Client::new(ports::free()).send(&Request::get("/")), Err(Failure::NotSent(_))));
+}
+
+#[test]
+fn a_free_port_can_be_used_while_other_threads_start_programs() {
+    const STARTERS: usize = 4;
+    // Ports are not used twice, so this test leaves most of them to the others.
+    const PORTS: usize = 1_000;
+    let is_over = AtomicBool::new(false);
+    let taken: Vec<u16> = thread::scope(|scope| {
+        for _ in 0..STARTERS {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    Command::new("true").status().unwrap();
+                }
+            });
+        }
+        let ports = (0..PORTS).map(|_| ports::free());
+        let taken = ports.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_err()).collect();
+        is_over.store(true, Ordering::Relaxed);
+        taken
+    });
+    assert_eq!(taken, [0; 0]);
 }
 
 /// A cut link delivers nothing until it is restored; other links are not affected.

@@ -3,8 +3,10 @@
 //! itself.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Mutex;
+
+use rustix::net::{bind, socket_with, sockopt, AddressFamily, SocketFlags, SocketType};
 
 /// Lowest port to use.
 const FIRST: u16 = 14_000;
@@ -22,6 +24,15 @@ fn end() -> u16 {
         .unwrap_or(32_768)
 }
 
+/// The probe must not listen. A child that another thread is starting has a copy of each socket until its `exec`, and a listening copy
+/// would keep the port from its user. A copy that is only bound does not, because both sockets have `SO_REUSEADDR`.
+fn is_free(port: u16) -> bool {
+    let probe =
+        socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).expect("a socket");
+    sockopt::set_socket_reuseaddr(&probe, true).expect("every system has this option");
+    bind(&probe, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).is_ok()
+}
+
 /// Returns an unused loopback port.
 pub fn free() -> u16 {
     let mut next = NEXT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -30,7 +41,7 @@ pub fn free() -> u16 {
         // Concurrent processes start at different ports.
         let port = next.unwrap_or_else(|| FIRST + (std::process::id().wrapping_mul(97) % span) as u16);
         *next = Some(if port + 1 >= end() { FIRST } else { port + 1 });
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
+        if is_free(port) {
             return port;
         }
     }
