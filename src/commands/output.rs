@@ -105,17 +105,29 @@ fn write(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
-/// Quotes bytes for a command line that the user can paste. Only those that need an escape get `$'…'`, which some shells lack.
+/// Quotes bytes for a command line that the user can paste into any POSIX shell.
+///
+/// This never uses `$'…'`: dash takes it for a `$` and plain text, so the command would succeed with another key.
 pub fn shell_word(bytes: &[u8]) -> String {
-    let escaped = bytes.escape_ascii().to_string();
-    if !bytes.is_empty() && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.:,".contains(byte))
-    {
-        escaped
-    } else if escaped.len() == bytes.len() {
-        format!("'{escaped}'")
-    } else {
-        format!("$'{escaped}'")
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/-_.:,".contains(byte);
+    let is_unsafe = |character: char| character.is_control() || is_misleading(character);
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
+        Ok(text) if !text.contains(is_unsafe) => format!("'{}'", text.replace('\'', r"'\''")),
+        _ => printf_word(bytes),
     }
+}
+
+/// Returns a word that the shell expands to bytes which a terminal must not get.
+fn printf_word(bytes: &[u8]) -> String {
+    let escape = |&byte: &u8| match byte.is_ascii_alphanumeric() || byte == b'/' {
+        true => char::from(byte).to_string(),
+        false => format!(r"\{byte:03o}"),
+    };
+    // The shell drops the line ends with which a command's output ends, so they follow in quotes.
+    let line_ends = bytes.iter().rev().take_while(|byte| **byte == b'\n').count();
+    let format = String::from_iter(bytes[..bytes.len() - line_ends].iter().map(escape));
+    format!("\"$(printf '{format}'){}\"", "\n".repeat(line_ends))
 }
 
 pub fn remark(text: &str) {
@@ -206,6 +218,34 @@ pub fn show_seconds(seconds: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_reads_each_word_as_its_bytes() {
+        let texts = [
+            "",
+            "app/",
+            "a b",
+            "münchen/",
+            "bob's",
+            r#"a"b\n"#,
+            "$HOME`x`*~!",
+            "-%s\t1",
+            "a\n\n",
+            "\u{202e}",
+        ];
+        let all_bytes = Vec::from_iter(1..=u8::MAX);
+        for bytes in texts.map(str::as_bytes).into_iter().chain([&all_bytes[..]]) {
+            let word = shell_word(bytes);
+            assert_eq!(escape_text(&word), word);
+            for shell in ["sh", "bash"] {
+                let script = format!("printf '<%s>' {word}");
+                let output =
+                    std::process::Command::new(shell).args(["-c", &script]).output().expect("a shell");
+                assert_eq!(output.stdout, [b"<", bytes, b">"].concat(), "{shell}: {word}");
+            }
+        }
+        assert_eq!(shell_word("münchen/".as_bytes()), "'münchen/'");
+    }
 
     #[test]
     fn durations_are_short_and_never_too_long() {
