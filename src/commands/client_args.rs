@@ -181,7 +181,9 @@ pub struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// Returns the flag `--endpoints` with a space after it, if it was given. Without it, a suggested command could change another cluster.
+    /// Returns the flag `--endpoints` and a space, or nothing if the flag was not given.
+    ///
+    /// A suggested command must repeat this flag, or it could change another cluster.
     pub fn endpoints_flag(&self) -> String {
         self.endpoints
             .as_ref()

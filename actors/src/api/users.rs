@@ -49,8 +49,8 @@ pub async fn change(
     if matches!(change, UserChange::EndSession { .. }) {
         tokens::require_version(state, ("sign-outs", version::SESSION_IDS), deadline).await?;
     }
-    let is_of_password = matches!(change, UserChange::SetPassword { .. } | UserChange::EndSession { .. });
-    tokens::check_own(state, |taken| taken.has_passwords || !is_of_password).map_err(
+    let changes_sign_in = matches!(change, UserChange::SetPassword { .. } | UserChange::EndSession { .. });
+    tokens::check_own(state, |taken| taken.has_passwords || !changes_sign_in).map_err(
         |refusal| match change {
             UserChange::EndSession { .. } => WriteError::Following {
                 reason: "a standby takes its users from its source: to end a session, set the password there"

@@ -27,15 +27,19 @@ pub fn show_change(KeyDiff { key, before, after }: &KeyDiff, wants_lines: bool) 
         });
     let (Some(before), Some(after)) = (before, after) else { return sides.concat() };
     let (old, new) = (&before.value[..], &after.value[..]);
-    if old == new {
-        let note = if after.lease.is_some() { "gets a lease" } else { "loses its lease" };
-        format!("{}    ({note})\n", sides.concat())
+    let values = if old == new {
+        sides.concat()
     } else if (wants_lines || is_terminal()) && !(is_plain(old) && is_plain(new)) {
         format!("~ {key}\n{}", show_lines(Some(old), new))
     } else if old.len().max(new.len()) > SHOWN_BYTES_MAX {
         sides.concat() + &show_lines(Some(old), new)
     } else {
         sides.concat()
+    };
+    match (before.lease.is_some(), after.lease.is_some()) {
+        (false, true) => values + "    (gets a lease)\n",
+        (true, false) => values + "    (loses its lease)\n",
+        _ => values,
     }
 }
 

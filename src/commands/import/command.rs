@@ -16,6 +16,7 @@ use super::deploy::{DeployArgs, ReadAs};
 use super::directory;
 use super::flags::{prefix_parser, Format, FormatArgs};
 use super::from_etcd::EtcdArgs;
+use super::origins::Origins;
 use super::record::{BadLine, Record};
 use super::records::Records;
 use super::spool::{Spooling, IN_MEMORY_BYTES_MAX};
@@ -95,7 +96,7 @@ impl ImportArgs {
         for record in &mut records {
             collector.add(record.map_err(|error| self.refusal(error))?)?;
         }
-        let wanted = collector.finish()?;
+        let wanted = collector.finish(Origins::default())?;
         remark_on(&records, wanted.leased);
         let read_as = ReadAs::File(records.format());
         drop(records);
@@ -105,8 +106,9 @@ impl ImportArgs {
     async fn deploy_directory(&self, cluster: &Cluster) -> Result<(), Failure> {
         let deploy = self.deploy.check(self.added_prefix(), &self.cluster)?;
         let mut collector = Collector::new(self.added_prefix());
-        let files = directory::read(&self.file, self.added_prefix(), &self.format, &mut collector)?;
-        deploy.run(cluster, collector.finish()?, ReadAs::Directory { files }).await
+        let origins = directory::read(&self.file, self.added_prefix(), &self.format, &mut collector)?;
+        let files = origins.files().len() as u64;
+        deploy.run(cluster, collector.finish(origins)?, ReadAs::Directory { files }).await
     }
 
     async fn import_pipe(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {

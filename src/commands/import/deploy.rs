@@ -92,6 +92,7 @@ pub struct Deploy<'a> {
 }
 
 impl DeployArgs {
+    /// Whether any of these flags is given. A style alone counts, so that [`DeployArgs::check`] refuses it.
     pub fn is_wanted(&self) -> bool {
         self.changed
             || self.prune.is_some()
@@ -131,7 +132,7 @@ impl Deploy<'_> {
         let plan = Plan::new(cluster, wanted, self.pruned_prefix).await?;
         if self.args.dry_run {
             self.show(&plan, read_as, ". Nothing was written").await?;
-            for doubt in &plan.doubts {
+            for doubt in doubts(cluster, &plan).await? {
                 remark(&format!("{doubt}. In a script, the import needs --yes"));
             }
             return exit_if_different(self.args.exit_code, plan.counts.changes());
@@ -143,8 +144,8 @@ impl Deploy<'_> {
                 show_key(self.folder)
             )));
         }
-        if let Some(prefix) = self.pruned_prefix {
-            self.confirm(cluster, &plan, prefix, read_as).await?;
+        if self.pruned_prefix.is_some() {
+            self.confirm(cluster, &plan, read_as).await?;
         }
         let mut apply = Apply {
             cluster,
@@ -159,19 +160,12 @@ impl Deploy<'_> {
     }
 
     /// On a terminal, the question after the plan also covers the warnings.
-    async fn confirm(
-        &self,
-        cluster: &Cluster,
-        plan: &Plan<'_>,
-        prefix: &[u8],
-        read_as: ReadAs,
-    ) -> Result<(), Failure> {
+    async fn confirm(&self, cluster: &Cluster, plan: &Plan<'_>, read_as: ReadAs) -> Result<(), Failure> {
         let asks = !self.args.yes && can_ask();
         if asks {
             self.show(plan, read_as, "").await?;
         }
-        let odd_prefix = doubt_changed_prefix(&[cluster], prefix).await?.or_else(|| missing_slash(prefix));
-        warn_and_ask(odd_prefix.into_iter().chain(plan.doubts.iter().cloned()), self.args.yes || asks)?;
+        warn_and_ask(doubts(cluster, plan).await?, self.args.yes || asks)?;
         confirm_unless(!asks || plan.counts.changes() == 0, "make these changes")
     }
 
@@ -211,6 +205,13 @@ impl Deploy<'_> {
         });
         self.output.print(&text, &json)
     }
+}
+
+/// Returns all reasons for which a script needs `--yes`.
+async fn doubts(cluster: &Cluster, plan: &Plan<'_>) -> Result<Vec<String>, Failure> {
+    let Some(prefix) = plan.pruned_prefix else { return Ok(Vec::new()) };
+    let odd_prefix = doubt_changed_prefix(&[cluster], prefix).await?.or_else(|| missing_slash(prefix));
+    Ok(odd_prefix.into_iter().chain(plan.doubts.iter().cloned()).collect())
 }
 
 /// As `--add-prefix`, `app` replaces `app/color` with `appcolor`, even where there is no neighbor.

@@ -2,7 +2,6 @@
 //!
 //! Invariants: no file replaces a key of another one, and nothing outside the directory is read.
 
-use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -11,63 +10,44 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::flags::FormatArgs;
-use super::record::{quote, Record};
+use super::origins::Origins;
+use super::record::Record;
 use super::records::Records;
 use super::upload::stopped_after;
 use super::wanted::Collector;
 use crate::failure::Failure;
 
 const NESTED_EXTENSIONS: [&str; 5] = ["yaml", "yml", "json", "jsonc", "toml"];
-/// Each key takes up to 100 bytes of memory, for finding those that two files have.
-const KEYS_MAX: usize = 4_000_000;
 const ENTRIES_MAX: usize = 1_000_000;
 
-/// Passes the records of all files to the collector, and returns the number of files.
+/// Passes the records of all files to the collector.
 pub fn read(
     root: &Path,
     prefix: &[u8],
     args: &FormatArgs,
     collector: &mut Collector<'_>,
-) -> Result<u64, Failure> {
+) -> Result<Origins, Failure> {
     if args.names_a_format() {
         return Err(Failure::usage(
             "the files of a directory are stored as they are, or read with --flatten by their extensions: leave out the other flags for formats",
         ));
     }
-    let files = find_files(root)?;
-    // This has the number of the file for the hash of each key.
-    let mut origins = HashMap::new();
-    for (number, name) in files.iter().enumerate() {
-        let path = root.join(name);
-        let records = match folder_of(name, prefix).filter(|_| args.flatten) {
-            Some(folder) => {
-                let records = read_nested(&path, &folder, args)?;
-                collector.note_nested_file(&path, folder, &records);
-                records
-            }
+    let mut origins = Origins::default();
+    for name in find_files(root)? {
+        let path = root.join(&name);
+        let folder = folder_of(&name, prefix).filter(|_| args.flatten);
+        let records = match &folder {
+            Some(folder) => read_nested(&path, folder, args)?,
             None => vec![read_whole(&path, [prefix, name.as_os_str().as_bytes()].concat())?],
         };
+        origins.add(&path, folder, &records).map_err(|reason| refusal(&path, reason))?;
         for record in records {
-            if let Some(other) = origins.insert(xxh3_128(record.key.as_bytes()), number) {
-                let key = quote(record.key.as_bytes());
-                return Err(refusal(
-                    &path,
-                    format!("the key {key} is also in {}", root.join(&files[other]).display()),
-                ));
-            }
-            if origins.len() > KEYS_MAX {
-                return Err(refusal(
-                    root,
-                    format!("it has more than {KEYS_MAX} keys: import its folders one by one"),
-                ));
-            }
             collector.add(record)?;
         }
     }
-    Ok(files.len() as u64)
+    Ok(origins)
 }
 
 /// Returns the folder for the keys of a file, if its format is nested. `name` is the path of the file within the directory.

@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use super::record::{quote, Record};
+
 /// In lower case, and without underscores.
 const NAMES: &str =
     "error errors errorcode errormessage message msg detail status statuscode code reason exception \
@@ -9,8 +11,14 @@ const NAMES: &str =
 /// A line such as `404: Not Found` is valid YAML.
 const HTTP_STATUSES: RangeInclusive<u16> = 400..=599;
 
+/// If an error response could have this key of a folder, returns the words with which a warning points to it.
+pub fn error_sign(Record { line, key, .. }: &Record, folder: &[u8]) -> Option<String> {
+    let name = &key.as_bytes()[folder.len()..];
+    is_error_name(name).then(|| format!("line {line}: with {}", quote(name)))
+}
+
 /// Whether the first word of `key` is one that error responses have.
-pub fn is_error_name(key: &[u8]) -> bool {
+fn is_error_name(key: &[u8]) -> bool {
     let text = String::from_utf8_lossy(key).replace('_', "").to_lowercase();
     let mut words = text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     words.next().is_some_and(|word| {

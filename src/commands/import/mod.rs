@@ -9,7 +9,7 @@
 //!
 //! With `--dry-run`, `--changed`, `--prune` or a `directory`, `wanted` sorts the whole input for `deploy` instead. `plan` compares it with the
 //! cluster, and `apply` writes the difference.
-//! `error_response` keeps a failed download from pruning a folder.
+//! `error_response` keeps a failed download from pruning a folder. In a directory, `origins` tells which file that would be.
 //! With `--from-etcd`, `from_etcd` reads the chunks from a running etcd instead.
 
 mod apply;
@@ -32,6 +32,7 @@ mod from_etcd;
 mod json;
 mod kubernetes;
 mod lines;
+mod origins;
 mod plan;
 #[cfg(test)]
 mod program_tests;

@@ -2,15 +2,14 @@
 //!
 //! Invariant: a plan has the keys of one revision. It deletes only keys with the pruned prefix, and none that has a lease.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use serde::Serialize;
 use vaultdb_client::{Cluster, KeyDiff, Txn};
 use vaultdb_kv::{KeyBounds, Revision};
 
-use super::wanted::{NestedFiles, Wanted};
+use super::origins::InputFile;
+use super::wanted::Wanted;
 use crate::commands::data::diff_output::Effect;
 use crate::commands::output::count_keys;
 use crate::commands::prefix::unless_refused;
@@ -56,9 +55,14 @@ impl Counts {
         }
     }
 
+    /// Sets `equal` to the keys of an input that are neither new nor changed.
+    fn of_input(self, keys: u64) -> Self {
+        Self { equal: keys - self.new - self.changed, ..self }
+    }
+
     /// Returns a warning if most keys would be pruned, and the input could be an error response. Settings may have a key such as
     /// `status`, too, so its name alone raises no doubt.
-    fn doubt(self, error_name: Option<&str>) -> Option<String> {
+    fn doubt(self, error_sign: Option<&str>) -> Option<String> {
         let Self { new, changed, equal, deleted } = self;
         let kept = changed + equal;
         if deleted <= kept {
@@ -71,7 +75,7 @@ impl Counts {
         }
         Some(format!(
             "{}, the input could be an error response, and --prune would delete {deleted} of {} keys",
-            error_name?,
+            error_sign?,
             deleted + kept
         ))
     }
@@ -121,21 +125,21 @@ impl<'a> Plan<'a> {
             doubts: Vec::new(),
         };
         let (mut counts, mut changed) = (Counts::default(), Extent::default());
-        let mut folders: HashMap<_, _> =
-            plan.wanted.nested_files.keys().map(|folder| (&folder[..], Counts::default())).collect();
+        let mut counts_by_file = vec![Counts::default(); plan.wanted.origins.files().len()];
         for change in plan.changes()? {
             let change = change?;
             changed.add(&change.key);
             counts.add(&change);
-            // A key counts only for the innermost file: `shop/db/host` for `shop/db.yaml`, and not for `shop.yaml`.
-            let innermost = folders_of(&change.key).find(|folder| folders.contains_key(folder));
-            if let Some(counts) = innermost.and_then(|folder| folders.get_mut(folder)) {
-                counts.add(&change);
+            for file in plan.wanted.origins.causes_of(&change) {
+                counts_by_file[file].add(&change);
             }
         }
-        plan.counts = Counts { equal: input.keys - counts.new - counts.changed, ..counts };
+        plan.counts = counts.of_input(input.keys);
         plan.common_prefix = changed.prefix;
-        plan.doubts = plan.find_doubts(&folders)?;
+        plan.doubts.extend(plan.counts.doubt(plan.wanted.error_sign.as_deref()));
+        for (file, counts) in plan.wanted.origins.files().iter().zip(counts_by_file) {
+            plan.doubts.extend(check_file(file, counts)?);
+        }
         Ok(plan)
     }
 
@@ -155,32 +159,19 @@ impl<'a> Plan<'a> {
             .changes_to(&self.wanted.keys)?
             .filter(move |change| change.as_ref().map_or(true, is_planned)))
     }
-
-    /// Judges the input as a whole, and each nested file like an input of its own.
-    fn find_doubts(&self, folders: &HashMap<&[u8], Counts>) -> Result<Vec<String>, Failure> {
-        let mut doubts = Vec::from_iter(self.counts.doubt(self.wanted.error_name.as_deref()));
-        for (folder, NestedFiles { paths, keys, error_name }) in &self.wanted.nested_files {
-            let (counts, path) = (folders[&folder[..]], paths.join(" and "));
-            if *keys == 0 && counts.deleted > 0 {
-                let lost = count_keys(counts.deleted);
-                return Err(Failure::Other(format!(
-                    "{path} is empty, so --prune would delete {lost}. If you mean that, delete the file"
-                )));
-            }
-            let equal = keys.saturating_sub(counts.new + counts.changed);
-            doubts.extend(
-                Counts { equal, ..counts }
-                    .doubt(error_name.as_deref())
-                    .map(|doubt| format!("{path}: {doubt}")),
-            );
-        }
-        Ok(doubts)
-    }
 }
 
-/// Returns the prefixes of a key that end with a slash, the longest first.
-fn folders_of(key: &[u8]) -> impl Iterator<Item = &[u8]> {
-    (1..=key.len()).rev().map(|end| &key[..end]).filter(|prefix| prefix.ends_with(b"/"))
+/// Judges a file of a directory like an input of its own: an empty one is refused, and a doubtful one gets a warning.
+fn check_file(file: &InputFile, counts: Counts) -> Result<Option<String>, Failure> {
+    let path = file.path.display();
+    if file.keys == 0 && counts.deleted > 0 {
+        let lost = count_keys(counts.deleted);
+        return Err(Failure::Other(format!(
+            "{path} is empty, and --prune would delete {lost} in its folder. If you mean that, delete the empty file"
+        )));
+    }
+    let doubt = counts.of_input(file.keys).doubt(file.error_sign.as_deref());
+    Ok(doubt.map(|doubt| format!("{path}: {doubt}")))
 }
 
 /// Reads all keys with the pruned prefix, and all keys of the input. The result may have further keys.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::{json, Value};
 
-use crate::support::commands::{client, fails, input, output_of, succeeds};
+use crate::support::commands::{client, fails, input, output_of, succeeds, variables};
 use crate::support::Cluster;
 
 const DEPLOY: &str = "import config --flatten --add-prefix prod/ --prune";
@@ -93,6 +93,53 @@ fn a_file_of_a_directory_that_is_empty_or_an_error_response_prunes_nothing() {
     assert_eq!(report(&cluster, "")["deleted"], 2);
     write(&cluster, "db/inner.yaml", "a: 1\n");
     assert_eq!(report(&cluster, "")["deleted"], 2);
+}
+
+#[test]
+fn other_files_of_its_folder_do_not_hide_an_empty_file_or_an_error_response() {
+    let cluster = Cluster::start(1);
+    let settings = "db:\n  host: a\n  port: 1\n  user: b\n";
+    write(&cluster, "shop.yaml", settings);
+    for other in ["shop.json", "shop/db.json", "shop/db/note.txt"] {
+        write(&cluster, other, r#"{"w": 1, "x": 1, "y": 1}"#);
+        let revision = report(&cluster, "")["revision"].clone();
+        write(&cluster, other, r#"{"w": 2, "x": 2, "y": 2}"#);
+        for text in ["", "404: Not Found", "upstream: timed out"] {
+            write(&cluster, "shop.yaml", text);
+            fails(&mut deploy(&cluster, ""), 1, &["config/shop.yaml"]);
+        }
+        assert_eq!(revision, cluster.status(0).revision());
+        write(&cluster, "shop.yaml", settings);
+        fs::remove_file(cluster.dir().join("config").join(other)).unwrap();
+        printed(&cluster, "--yes");
+    }
+}
+
+#[test]
+fn a_plan_shows_an_odd_prefix_and_a_lease_that_ends() {
+    let cluster = Cluster::start(1);
+    let mut odd = client(&cluster, &["import", "--add-prefix", "app", "--prune", "--dry-run"]);
+    fails(odd.stdin(input(r#"{"a": "1"}"#)), 0, &["not only the folder app/", "needs --yes"]);
+    output_of(&cluster, "put prod/a/leader program --ttl 1h");
+    write(&cluster, "a.yaml", "leader: file\n");
+    let plan = printed(&cluster, "--dry-run");
+    assert!(plan.contains("+ prod/a/leader = file\n    (loses its lease)\n"), "{plan}");
+}
+
+#[test]
+fn the_command_that_reverts_works_in_sh_with_any_folder() {
+    let cluster = Cluster::start(1);
+    for folder in ["münchen", "bob's", "a\"b", "a\tb", "a/b\0c"] {
+        let keys = json!({ format!("{folder}/key"): "1" }).to_string();
+        let applied =
+            succeeds(client(&cluster, &["import", "--changed", "--output=json"]).stdin(input(keys)));
+        let applied: Value = serde_json::from_slice(&applied).unwrap();
+        let arguments = applied["revert_command"].as_str().unwrap().strip_prefix("vaultdb ").unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("\"$0\" {arguments}"), env!("CARGO_BIN_EXE_vaultdb")]);
+        succeeds(shell.env_clear().envs(variables(&cluster)));
+        assert_eq!(output_of(&cluster, "ls"), "", "{arguments}");
+    }
 }
 
 #[test]
