@@ -241,9 +241,9 @@ pub fn meant_prefix(key: &[u8]) -> Option<&[u8]> {
     prefix.filter(|prefix| !prefix.is_empty())
 }
 
-pub fn prefix_hint(command: &str, prefix: &[u8]) -> String {
+pub fn prefix_hint(command: &str, endpoints_flag: &str, prefix: &[u8]) -> String {
     let prefix = shell_word(prefix);
-    format!("for all keys that begin with {prefix}, run: vaultdb {command} --prefix {prefix}")
+    format!("for all keys that begin with {prefix}, run: vaultdb {command} {endpoints_flag}--prefix {prefix}")
 }
 
 fn item_named(key: Vec<u8>) -> Item {

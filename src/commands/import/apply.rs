@@ -55,7 +55,7 @@ impl Apply<'_> {
 
     /// Returns `None` if nothing was written.
     pub fn revert_command(&self) -> Option<String> {
-        // No argument of a command can have a zero byte.
+        // The prefix ends before a zero byte, which no argument of a command can have.
         let common = self.plan.common_prefix.split(|byte| *byte == 0).next().unwrap_or_default();
         let common_folder = &common[..common.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1)];
         let covers_all = !self.folder.is_empty() && common.starts_with(self.folder);

@@ -92,7 +92,7 @@ pub struct Deploy<'a> {
 }
 
 impl DeployArgs {
-    /// Whether any of these flags is given. A style alone counts, so that [`DeployArgs::check`] refuses it.
+    /// Whether any of these flags is given. `--lines` or `--names-only` alone counts, so that [`DeployArgs::check`] refuses it.
     pub fn is_wanted(&self) -> bool {
         self.changed
             || self.prune.is_some()

@@ -56,7 +56,7 @@ impl Counts {
     }
 
     /// Sets `equal` to the keys of an input that are neither new nor changed.
-    fn of_input(self, keys: u64) -> Self {
+    fn with_equal_among(self, keys: u64) -> Self {
         Self { equal: keys - self.new - self.changed, ..self }
     }
 
@@ -134,7 +134,7 @@ impl<'a> Plan<'a> {
                 counts_by_file[file].add(&change);
             }
         }
-        plan.counts = counts.of_input(input.keys);
+        plan.counts = counts.with_equal_among(input.keys);
         plan.common_prefix = changed.prefix;
         plan.doubts.extend(plan.counts.doubt(plan.wanted.error_sign.as_deref()));
         for (file, counts) in plan.wanted.origins.files().iter().zip(counts_by_file) {
@@ -170,7 +170,7 @@ fn check_file(file: &InputFile, counts: Counts) -> Result<Option<String>, Failur
             "{path} is empty, and --prune would delete {lost} in its folder. If you mean that, delete the empty file"
         )));
     }
-    let doubt = counts.of_input(file.keys).doubt(file.error_sign.as_deref());
+    let doubt = counts.with_equal_among(file.keys).doubt(file.error_sign.as_deref());
     Ok(doubt.map(|doubt| format!("{path}: {doubt}")))
 }
 

@@ -106,8 +106,9 @@ impl LockArgs {
             }
             if remaining().is_zero() {
                 remark(&format!(
-                    "the lock {} is taken: give a longer --wait, or see who holds it with `vaultdb lock {} --holder`",
+                    "the lock {} is taken: give a longer --wait, or see who holds it with `vaultdb lock {}{} --holder`",
                     show_key(name),
+                    self.cluster.endpoints_flag(),
                     shell_word(name)
                 ));
                 return Err(Failure::Exit(EXIT_LOCKED));
