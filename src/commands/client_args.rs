@@ -183,7 +183,7 @@ pub struct ClusterArgs {
 impl ClusterArgs {
     /// Returns the flag `--endpoints` and a space, or nothing if the flag was not given.
     ///
-    /// A suggested command must repeat this flag, or it could change another cluster.
+    /// A command line that reverts or resumes a change must repeat this flag, or it could change another cluster.
     pub fn endpoints_flag(&self) -> String {
         self.endpoints
             .as_ref()

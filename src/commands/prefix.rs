@@ -241,9 +241,10 @@ pub fn meant_prefix(key: &[u8]) -> Option<&[u8]> {
     prefix.filter(|prefix| !prefix.is_empty())
 }
 
-pub fn prefix_hint(command: &str, endpoints_flag: &str, prefix: &[u8]) -> String {
+/// The hint is no command line of its own, which would lose the flags and variables that have chosen the cluster and the state.
+pub fn prefix_hint(prefix: &[u8]) -> String {
     let prefix = shell_word(prefix);
-    format!("for all keys that begin with {prefix}, run: vaultdb {command} {endpoints_flag}--prefix {prefix}")
+    format!("for all keys that begin with {prefix}, repeat the command with --prefix {prefix} in place of the key")
 }
 
 fn item_named(key: Vec<u8>) -> Item {

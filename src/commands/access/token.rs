@@ -142,10 +142,7 @@ impl TokenArgs {
                 let CreateArgs { certificate, cluster, .. } = args;
                 let dir = certificate.as_deref().map(certificate_dir).transpose().map_err(Failure::usage)?;
                 let created = match dir {
-                    Some(dir) => {
-                        create_with_certificate(&connect(&cluster)?, &token, &dir, &cluster.endpoints_flag())
-                            .await?
-                    }
+                    Some(dir) => create_with_certificate(&connect(&cluster)?, &token, &dir).await?,
                     None => connect(&cluster)?.create_token(&token).await?,
                 };
                 cluster.output.print(created.join_token.as_ref().unwrap_or(&created.token), &created)
@@ -187,7 +184,6 @@ async fn create_with_certificate(
     cluster: &Cluster,
     token: &NewToken,
     dir: &Path,
-    endpoints_flag: &str,
 ) -> Result<CreatedToken, Failure> {
     certificate_files::check_writable(dir)
         .map_err(|reason| Failure::usage(format!("flag --certificate: {reason}")))?;
@@ -201,10 +197,7 @@ async fn create_with_certificate(
     }
     Err(Failure::Other(match cluster.revoke_token(&token.name).await {
         Ok(()) => format!("{reason}. The new token was revoked"),
-        Err(_) => format!(
-            "{reason}. Run `vaultdb token revoke {endpoints_flag}{}` before you try again",
-            token.name
-        ),
+        Err(_) => format!("{reason}. Revoke the token {} before you try again", token.name),
     }))
 }
 

@@ -144,8 +144,7 @@ impl GetArgs {
             None => cluster.get(key).await?,
         };
         let Some(Versioned { value, revision, lease, .. }) = found else {
-            meant_prefix(key)
-                .inspect(|prefix| remark(&prefix_hint("get", &self.cluster.endpoints_flag(), prefix)));
+            meant_prefix(key).inspect(|prefix| remark(&prefix_hint(prefix)));
             return Err(Failure::KeyNotFound(show_key(key)));
         };
         match output {
@@ -171,7 +170,7 @@ impl PutArgs {
         let missing =
             || Failure::usage("the value is missing: give one, or - to read it from standard input");
         let given = self.value.ok_or_else(missing)?;
-        refuse_file_name(&self.key, &given, &self.cluster.endpoints_flag())?;
+        refuse_file_name(&given)?;
         let is_piped = given == "-";
         let value = if is_piped { read_value()? } else { given.into_vec() };
         if is_piped && value.is_empty() && !self.if_absent {
@@ -202,13 +201,12 @@ async fn refuse_emptying(cluster: &Cluster, key: &Key) -> Result<(), Failure> {
 }
 
 /// curl and Consul read the value `@NAME` from a file. So it is ambiguous if that file exists.
-fn refuse_file_name(key: &Key, value: &OsStr, endpoints_flag: &str) -> Result<(), Failure> {
+fn refuse_file_name(value: &OsStr) -> Result<(), Failure> {
     let is_file = |name: &&[u8]| Path::new(OsStr::from_bytes(name)).is_file();
     let Some(name) = value.as_bytes().strip_prefix(b"@").filter(is_file) else { return Ok(()) };
-    let put = format!("vaultdb put {endpoints_flag}{} -", shell_word(key.as_bytes()));
     let name = shell_word(name);
     Err(Failure::usage(format!(
-        "@{name} could be a file or a text: for the file, run `{put} < {name}`; for the text, `printf %s @{name} | {put}`"
+        "@{name} could be a file or a text: for the file, write `- < {name}` in its place; for the text, write `-` and pipe `printf %s @{name}` into the command"
     )))
 }
 
@@ -273,7 +271,7 @@ impl DelArgs {
             return Err(Failure::Other(format!(
                 "nothing was deleted, because no key is named {}; if you meant only that key, add --yes\n{}",
                 show_key(key),
-                prefix_hint("del", &self.cluster.endpoints_flag(), prefix)
+                prefix_hint(prefix)
             )));
         }
         let text = match response.deleted {

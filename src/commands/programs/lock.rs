@@ -17,7 +17,7 @@ use vaultdb_kv::Key;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::data::keys::key_parser;
-use crate::commands::output::{remark, shell_word, show_key};
+use crate::commands::output::{remark, show_key};
 use crate::commands::programs::stopping::{Policy, Stop};
 use crate::commands::programs::supervisor::{exit_with, to_command, Outcome, Supervisor};
 use crate::failure::{Failure, EXIT_NOT_FOUND};
@@ -106,10 +106,8 @@ impl LockArgs {
             }
             if remaining().is_zero() {
                 remark(&format!(
-                    "the lock {} is taken: give a longer --wait, or see who holds it with `vaultdb lock {}{} --holder`",
-                    show_key(name),
-                    self.cluster.endpoints_flag(),
-                    shell_word(name)
+                    "the lock {} is taken: give a longer --wait, or --holder in place of the command to see who holds it",
+                    show_key(name)
                 ));
                 return Err(Failure::Exit(EXIT_LOCKED));
             }

@@ -157,29 +157,6 @@ fn the_command_that_reverts_names_the_endpoints_that_were_given() {
 }
 
 #[test]
-fn hints_name_the_endpoints_that_were_given() {
-    let cluster = Cluster::start(1);
-    let flag = format!("--endpoints=localhost:{}", cluster.port(0));
-    write(&cluster, "file", "text");
-    output_of(&cluster, "put app/a 1");
-    let hints = [
-        ("del app/", format!("vaultdb del {flag} --prefix app/")),
-        ("get app/", format!("vaultdb get {flag} --prefix app/")),
-        ("put a @config/file", format!("vaultdb put {flag} a - < config/file")),
-    ];
-    for (line, hint) in hints {
-        let output = client(&cluster, &[])
-            .args(line.split(' '))
-            .arg(&flag)
-            .current_dir(cluster.dir())
-            .output()
-            .unwrap();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(stderr.contains(&hint), "{stderr}");
-    }
-}
-
-#[test]
 fn a_plan_is_the_diff_of_its_import_and_shows_no_other_value() {
     let cluster = Cluster::start(1);
     let file = |last, other| format!("password: hunter2\nlong: {}{last}\n{other}: x\n", "a".repeat(300));

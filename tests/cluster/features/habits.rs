@@ -21,8 +21,8 @@ fn habits_work_or_get_a_hint() {
     output_of(&cluster, "put app/a @nobody");
     let etcd_port = format!("--endpoints=localhost:{}", cluster.etcd_port(0));
     for (args, code, hint) in [
-        (&["put", "app/a", "@file"][..], 2, "vaultdb put app/a - < file"),
-        (&["get", "app/"], 3, "vaultdb get --prefix app/\n"),
+        (&["put", "app/a", "@file"][..], 2, "write `- < file` in its place"),
+        (&["get", "app/"], 3, "repeat the command with --prefix app/ in"),
         (&["ls", "app/*"], 0, "no wildcard"),
         (&["del", "app/", "--prefix=false"], 2, "unexpected value"),
         (&["mv", "app/", "--prefix=new/"], 2, "unexpected value"),

@@ -83,7 +83,7 @@ fn no_process_outlives_the_lock() {
     fails(
         &mut lock(&cluster, &["job", "--wait", "100ms"], "true"),
         124,
-        &["is taken", "`vaultdb lock job --holder`"],
+        &["is taken", "--holder in place of the command"],
     );
     job.signal(Signal::TERM);
     assert_eq!(job.exit_code(), Some(7));
