@@ -118,13 +118,13 @@ pub fn shell_word(bytes: &[u8]) -> String {
     }
 }
 
-/// Returns a word that the shell expands to bytes which a terminal must not get.
+/// Quotes bytes that are unsafe to print. The shell's `printf` restores them from octal escapes.
 fn printf_word(bytes: &[u8]) -> String {
     let escape = |&byte: &u8| match byte.is_ascii_alphanumeric() || byte == b'/' {
         true => char::from(byte).to_string(),
         false => format!(r"\{byte:03o}"),
     };
-    // The shell drops the line ends with which a command's output ends, so they follow in quotes.
+    // `$(…)` drops trailing newlines, so they are written after it.
     let line_ends = bytes.iter().rev().take_while(|byte| **byte == b'\n').count();
     let format = String::from_iter(bytes[..bytes.len() - line_ends].iter().map(escape));
     format!("\"$(printf '{format}'){}\"", "\n".repeat(line_ends))

@@ -241,7 +241,7 @@ pub fn meant_prefix(key: &[u8]) -> Option<&[u8]> {
     prefix.filter(|prefix| !prefix.is_empty())
 }
 
-/// The hint is no command line of its own, which would lose the flags and variables that have chosen the cluster and the state.
+/// Says what to change in the given command. A new command line would lack the flags and variables that choose the cluster.
 pub fn prefix_hint(prefix: &[u8]) -> String {
     let prefix = shell_word(prefix);
     format!("for all keys that begin with {prefix}, repeat the command with --prefix {prefix} in place of the key")

@@ -55,7 +55,7 @@ impl Counts {
         }
     }
 
-    /// Sets `equal` to the keys of an input that are neither new nor changed.
+    /// Counts as equal those of an input's `keys` that are neither new nor changed.
     fn with_equal_among(self, keys: u64) -> Self {
         Self { equal: keys - self.new - self.changed, ..self }
     }

@@ -4,7 +4,6 @@
 use std::io::{Read, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -102,21 +101,21 @@ fn a_free_port_can_be_used_while_other_threads_start_programs() {
     const STARTERS: usize = 4;
     // Ports are not used twice, so this test leaves most of them to the others.
     const PORTS: usize = 1_000;
-    let is_over = AtomicBool::new(false);
-    let taken: Vec<u16> = thread::scope(|scope| {
+    let prober = thread::spawn(|| {
+        let ports = (0..PORTS).map(|_| ports::free());
+        Vec::from_iter(ports.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_err()))
+    });
+    thread::scope(|scope| {
         for _ in 0..STARTERS {
             scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
+                while !prober.is_finished() {
                     Command::new("true").status().unwrap();
                 }
             });
         }
-        let ports = (0..PORTS).map(|_| ports::free());
-        let taken = ports.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_err()).collect();
-        is_over.store(true, Ordering::Relaxed);
-        taken
     });
-    assert_eq!(taken, [0; 0]);
+    let taken = prober.join().unwrap();
+    assert!(taken.is_empty(), "{taken:?}");
 }
 
 /// A cut link delivers nothing until it is restored; other links are not affected.
