@@ -15,6 +15,7 @@ use super::decision::{successors, Voter};
 use crate::api::Leadership;
 use crate::context::Context;
 use crate::leader_call::{run_on_leader, NotDone};
+use crate::peer_status::exchange::gossip_with;
 use crate::raft::type_config::index_of;
 use crate::site::Rank;
 use crate::tasks::spawn_on;
@@ -75,9 +76,12 @@ async fn hold_on(context: &Context, target: NodeId) {
     if target == context.me.id {
         hold(context, term);
     } else if is_outranked {
+        let limit_ms = context.timing.election_timeout_ms_max;
+        // The target must know all sites before the hold. It would take one that it learns later for a restart, which ends the hold.
+        gossip_with(context, target, limit_ms).await;
         // A target that does not answer is hardly elected either.
         let request = Request::HoldLeadership { term: term + 1 };
-        context.call_peer(target, request, context.timing.election_timeout_ms_max).await;
+        context.call_peer(target, request, limit_ms).await;
     }
 }
 

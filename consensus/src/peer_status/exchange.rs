@@ -32,13 +32,16 @@ pub async fn spread_gossip(context: Arc<Context>, is_searching: impl Fn() -> boo
             untold = context.known_peers(&membership);
         }
         let due = untold.iter().copied().filter(|id| is_searching || context.peers.is_reachable(*id));
-        let tell = |id| async move {
-            exchange(context, id, Some(own_gossip(context)), GOSSIP_MS_MAX).await.map(|_| id)
-        };
+        let tell = |id| async move { gossip_with(context, id, GOSSIP_MS_MAX).await.then_some(id) };
         for told in join_all(due.map(tell)).await.into_iter().flatten() {
             untold.remove(&told);
         }
     }
+}
+
+/// Tells a peer the addresses and sites that this node knows, and learns those of the peer. Returns whether it has responded.
+pub async fn gossip_with(context: &Context, peer: NodeId, limit_ms: u64) -> bool {
+    exchange(context, peer, Some(own_gossip(context)), limit_ms).await.is_some()
 }
 
 /// Asks these peers now, and leaves out those that do not respond.

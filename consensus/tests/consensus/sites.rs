@@ -61,6 +61,19 @@ async fn the_choice_of_an_operator_holds_until_the_preferred_voter_has_restarted
     cluster.stop().await;
 }
 
+/// The two transfers take less time than the restarted voter needs to tell the others about itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_before_the_choice_of_an_operator_does_not_end_it() {
+    let mut cluster = start(Plan { on_disk: true, ..Plan::default() }).await;
+    cluster.nodes[2].transfer_leader(Some("node1".into()), deadline(10_000)).await.unwrap();
+    cluster.restart(2).await;
+    for name in ["node2", "node1"] {
+        cluster.nodes[2].transfer_leader(Some(name.into()), deadline(10_000)).await.unwrap();
+    }
+    assert_keeps_leading(&cluster, 1).await;
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_does_not_return_to_a_full_disk() {
     let cluster = start(Plan::default()).await;
