@@ -19,9 +19,9 @@ use crate::wire::Wire;
 
 /// One connection may hold an eighth of the unsent bytes that the node allows.
 const CONNECTION_SHARE: usize = 8;
-/// Responses have an eighth of those bytes even if events have taken all, so watchers that stop reading hold up no request of others.
+/// Responses have an eighth of the node's bytes even if events have taken all, so unread events hold up no request of other connections.
 const RESPONSE_SHARE: usize = 8;
-/// Unsent answers to keepalives and scrapes that a connection may have even if the node has no room.
+/// Even if the node has no room, a connection may have this much unsent in keepalives, scrapes and small messages of watches.
 const RESERVED_BYTES: usize = 16 * 1024;
 /// A client that reads less of a message in a whole period counts as stalled.
 const PROGRESS_BYTES_MIN: usize = 64 * 1024;
@@ -87,11 +87,18 @@ impl Outbox {
 
     /// Returns whether a response may be added.
     pub(crate) fn has_room(&self) -> bool {
-        self.has_room_for_events() || self.is_within_share() && self.has_room_beside_events()
+        self.has_room_for_events() || (self.is_within_share() && self.has_room_beside_events())
     }
 
     pub(crate) fn has_room_for_events(&self) -> bool {
         self.is_within_share() && self.traffic.unsent_bytes.load(Relaxed) < self.node_bytes_max
+    }
+
+    /// Returns whether a watch stream may add a message of this size. If the whole message fits into the connection's reserve, it does
+    /// not depend on other clients that stop reading.
+    pub(crate) fn has_room_for_notice(&self, notice_bytes: usize) -> bool {
+        let reserve_bytes = RESERVED_BYTES.saturating_sub(self.bytes.get());
+        notice_bytes <= reserve_bytes || self.has_room_for_events()
     }
 
     fn is_within_share(&self) -> bool {
@@ -100,7 +107,8 @@ impl Outbox {
 
     fn has_room_beside_events(&self) -> bool {
         let event_bytes = self.traffic.unsent_event_bytes.load(Relaxed);
-        self.traffic.unsent_bytes.load(Relaxed) < event_bytes + self.node_bytes_max / RESPONSE_SHARE
+        let response_bytes = self.traffic.unsent_bytes.load(Relaxed).saturating_sub(event_bytes);
+        response_bytes < self.node_bytes_max / RESPONSE_SHARE
     }
 
     /// Ends because clients either read or are disconnected.
@@ -110,8 +118,8 @@ impl Outbox {
         }
     }
 
-    pub(crate) async fn wait_for_room_for_events(&self) {
-        while !self.has_room_for_events() {
+    pub(crate) async fn wait_for_room_for_notice(&self, notice_bytes: usize) {
+        while !self.has_room_for_notice(notice_bytes) {
             sleep(ROOM_POLL).await;
         }
     }
@@ -257,6 +265,17 @@ mod tests {
         assert!(!other.has_room());
         drop((share, rest));
         assert!(one.has_room() && other.has_room());
+    }
+
+    #[test]
+    fn a_full_node_leaves_each_connection_its_reserve_for_notices() {
+        let traffic = Arc::new(Traffic::default());
+        let [stalled, other] = [(); 2].map(|()| Rc::new(Outbox::new(Rc::default(), traffic.clone(), 800)));
+        let _events = stalled.add(vec![0; RESERVED_BYTES], None).with_events(1);
+        assert!(!stalled.has_room_for_notice(1));
+        assert!(other.has_room_for_notice(RESERVED_BYTES) && !other.has_room_for_notice(RESERVED_BYTES + 1));
+        let _unread = other.add(vec![0; RESERVED_BYTES - 1], None).with_events(1);
+        assert!(other.has_room_for_notice(1) && !other.has_room_for_notice(2));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use tonic::body::Body;
 use vaultdb_edge::Admission;
 use vaultdb_etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 
-use crate::client::{Client, A, END};
+use crate::client::{Client, A, B, END};
 use crate::server::{run, until, SOON};
 
 const TOO_MANY: &str = "etcdserver: too many requests";
@@ -241,7 +241,7 @@ fn unread_events_hold_up_only_their_connection() {
 }
 
 #[test]
-fn events_that_fill_the_node_hold_up_no_request_of_another_connection() {
+fn events_that_fill_the_node_hold_up_no_request_or_small_event_of_another_connection() {
     run(
         |plan| plan.options.port.unsent_bytes_max = 1 << 20,
         async |server| {
@@ -250,7 +250,14 @@ fn events_that_fill_the_node_hold_up_no_request_of_another_connection() {
             unread.create(json!({ "key": A })).await;
             server.set(&["a"], 2 << 20);
             while stalled.with("grpc-timeout", "500m").error("KV/Range", &key).await.is_empty() {}
-            assert_eq!(Client::connect(server).await.error("KV/Range", &key).await, "");
+            let other = Client::connect(server).await;
+            assert_eq!(other.error("KV/Range", &key).await, "");
+            let mut reading = other.watch().await.unwrap();
+            reading.create(json!({ "key": B })).await;
+            server.set(&["b"], 1_000);
+            assert_eq!(reading.next().await.events.len(), 1);
+            // The node has not made room by disconnecting the stalled client.
+            assert_ne!(stalled.with("grpc-timeout", "500m").error("KV/Range", &key).await, "");
             assert!(!stalled.is_closed());
         },
     );

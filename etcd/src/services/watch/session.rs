@@ -9,7 +9,7 @@ use tonic::Code;
 use vaultdb_kv::{Consistency, KeySet, Need, ReadError, Refusal};
 
 use super::large_revision::LargeRevision;
-use super::notice::{Format, Notice};
+use super::notice::{Format, Notice, ENVELOPE_BYTES};
 use super::watches::Watches;
 use crate::call::Call;
 use crate::error::Error;
@@ -30,6 +30,8 @@ pub(super) struct Session {
     compacted: Option<Notice>,
     /// Nothing else is sent until it is complete.
     large: Option<Box<LargeRevision>>,
+    /// The size of the events that were put back for lack of room, or 0.
+    put_back_bytes: usize,
 }
 
 impl Session {
@@ -44,6 +46,7 @@ impl Session {
             progress_timer,
             compacted: None,
             large: None,
+            put_back_bytes: 0,
         }
     }
 
@@ -55,7 +58,13 @@ impl Session {
             if self.requests.have_ended && self.watches.is_empty() && self.compacted.is_none() {
                 return Ok(None);
             }
-            self.call.client.outbox.wait_for_room_for_events().await;
+            let notice_bytes = match self.large {
+                // The parts of a large revision never use the connection's reserve.
+                Some(_) => usize::MAX,
+                None => ENVELOPE_BYTES + self.put_back_bytes,
+            };
+            self.call.client.outbox.wait_for_room_for_notice(notice_bytes).await;
+            self.put_back_bytes = 0;
             if let Some(unsent) = self.next_message().await? {
                 // Nothing that was written after a revocation reaches its token.
                 self.call.caller.recheck(&self.call.worker.node).await?;
@@ -82,7 +91,8 @@ impl Session {
         };
         let Some(last) = notice.events.last() else { return Ok(Some(encode())) };
         let (id, revision, is_part) = (notice.response.watch_id, last.revision, last.is_continued());
-        if !is_part && self.call.client.outbox.has_room_for_events() {
+        let event_bytes: usize = notice.events.iter().map(|event| event.bytes()).sum();
+        if !is_part && self.call.client.outbox.has_room_for_notice(ENVELOPE_BYTES + event_bytes) {
             return Ok(Some(encode()));
         }
         let watch = self.watches.get(id);
@@ -95,6 +105,8 @@ impl Session {
                     self.compacted = Some(Notice::compacted(id, oldest));
                 }
             }
+        } else {
+            self.put_back_bytes = event_bytes;
         }
         Ok(None)
     }
