@@ -77,7 +77,7 @@ async fn hold_on(context: &Context, target: NodeId) {
         hold(context, term);
     } else if is_outranked {
         let limit_ms = context.timing.election_timeout_ms_max;
-        // The target must know all sites before the hold. It would take one that it learns later for a restart, which ends the hold.
+        // The target must know all sites before the hold. Otherwise it would mistake a site that it learns later for a restart.
         gossip_with(context, target, limit_ms).await;
         // A target that does not answer is hardly elected either.
         let request = Request::HoldLeadership { term: term + 1 };

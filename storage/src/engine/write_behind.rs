@@ -349,7 +349,8 @@ impl Engine for WriteBehindEngine {
             .filter(|(_, value)| value.is_none())
             .map(|(position, _)| *position);
         let mut stored = self.shared.rocks.values(&Vec::from_iter(others))?.into_iter();
-        Ok(in_memory.into_iter().map(|value| value.or_else(|| stored.next()?)).collect())
+        let mut next_stored = || stored.next().expect("RocksDB has a result for each position");
+        Ok(in_memory.into_iter().map(|value| value.or_else(&mut next_stored)).collect())
     }
 
     fn lease_keys(&self, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure> {

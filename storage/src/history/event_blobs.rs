@@ -34,10 +34,11 @@ impl EventBlobs {
         side: Side,
         record: Record,
     ) -> Result<Option<Versioned>, ReadFailure> {
-        let (Content::Blob { bytes }, true) = (&record.value, reader.may_wait) else {
-            return reader.load(record);
+        let bytes = match record.value {
+            Content::Blob { bytes } if reader.may_wait => bytes,
+            _ => return reader.load(record),
         };
-        self.bytes += *bytes as usize;
+        self.bytes += bytes as usize;
         self.wanted.push(Wanted { event, side, position: record.header.position });
         Ok(Some(record.header.with_value(Value::new())))
     }

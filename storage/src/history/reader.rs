@@ -201,7 +201,9 @@ impl Reader {
             visit(&item);
             true
         };
-        batch.drain(load, visit).map(drop)
+        // This visitor never ends the batch early.
+        batch.drain(load, visit)?;
+        Ok(())
     }
 
     /// Returns a record with its value, or `None` for a tombstone.
@@ -270,15 +272,18 @@ impl EventLookup<'_> {
             Interest::Event => Ok(None),
             Interest::EventAndBefore => self.previous(event),
         };
-        let before =
-            match previous.and_then(|found| found.map_or(Ok(None), |record| load(Side::Before, record))) {
-                Err(ReadFailure::Refused(Refusal::Compacted { .. }))
-                    if self.reader.may_lack_previous(revision) =>
-                {
-                    None
-                }
-                loaded => loaded?,
-            };
+        let loaded = previous.and_then(|found| match found {
+            Some(record) => load(Side::Before, record),
+            None => Ok(None),
+        });
+        let before = match loaded {
+            Err(ReadFailure::Refused(Refusal::Compacted { .. }))
+                if self.reader.may_lack_previous(revision) =>
+            {
+                None
+            }
+            loaded => loaded?,
+        };
         let key = event.key.clone();
         let after = load(Side::After, event.record.clone())?;
         let new_lease = event.new_lease.clone();

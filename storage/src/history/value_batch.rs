@@ -45,7 +45,9 @@ impl ValueBatch {
         value: Content<&'a [u8]>,
         attribution: &'a [u8],
     ) -> Option<ListItem<'a>> {
-        if let (Content::Inline(value), true) = (value, self.records.is_empty()) {
+        if let Content::Inline(value) = value
+            && self.records.is_empty()
+        {
             return Some(ListItem { attribution, ..header.list_item(key, value) });
         }
         self.bytes += key.len() + value.len() + attribution.len();
