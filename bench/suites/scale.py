@@ -10,6 +10,7 @@ import json
 import os
 import re
 import subprocess
+import tempfile
 import time
 from pathlib import Path
 
@@ -67,12 +68,11 @@ class Run:
     def save_snapshot(self) -> float:
         self.wait_until(self.args.seconds * SNAPSHOT_SHARE)
         began = time.monotonic()
-        file = Path(self.cluster.directory, "snapshot.db")
         etcdctl = str(Path(self.args.etcd).with_name("etcdctl"))
-        command = [etcdctl, "--endpoints", self.cluster.etcd_endpoint(0), "snapshot", "save", str(file)]
-        subprocess.run(command, capture_output=True, timeout=STEP_SECONDS_MAX, check=True)
-        file.unlink()
-        return time.monotonic() - began
+        with tempfile.TemporaryDirectory(prefix="vaultdb-scale.", dir=self.args.snapshot_dir) as directory:
+            command = [etcdctl, "--endpoints", self.cluster.etcd_endpoint(0), "snapshot", "save", os.path.join(directory, "snapshot.db")]
+            subprocess.run(command, capture_output=True, timeout=STEP_SECONDS_MAX, check=True)
+            return time.monotonic() - began
 
     def fail_over(self) -> int:
         """Kills the leader early in a window, and returns the start of that window."""
@@ -104,8 +104,7 @@ class Run:
             found["failover_s"] = self.fail_over() if "failover" in args.disturb else None
             found |= load.result()
         written = usage.device_bytes(cluster.directory)
-        # The device also counts the file of the snapshot.
-        if written is not None and written_before is not None and found["snapshot_s"] is None:
+        if written is not None and written_before is not None:
             found["written"] = (written - written_before) / MEMBERS / found["value_bytes"]
         found["cpu_s"] = sum(cluster.cpu_seconds()) + self.lost_seconds - cpu_before
         found["threads_ms"] = {} if self.lost_seconds else dict(thread_seconds(cluster) - threads_before)
@@ -157,6 +156,11 @@ def main() -> None:
     arguments.add_argument(
         "--disturb", nargs="*", choices=["list", "snapshot", "failover"], default=["list", "snapshot", "failover"],
         help="what happens beside the writes (default all)",
+    )
+    # etcdctl syncs its whole file at once. On the members' disk, that stops their logs for a second, whichever store they run.
+    arguments.add_argument(
+        "--snapshot-dir", default="/dev/shm", metavar="DIRECTORY",
+        help="where the snapshot is saved; it should not be on the members' disk (default %(default)s)",
     )
     args = arguments.parse_all()
     reports: dict[tuple[int, str], Report] = {}
