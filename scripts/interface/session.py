@@ -137,6 +137,8 @@ class Session:
         A flag that takes a value ends with `=`. One that may take a value appears in both forms.
         """
         text = self._execute([*command, "--help"], environment).stdout.decode()
+        if not command:
+            text += self._execute(["help", "node"], environment).stdout.decode()
         group = " ".join(["vaultdb", *command])
         for short, long, value, alias in FLAG.findall(text):
             endings = {" <": ["="], " [<": ["", "="]}.get(value, [""])
@@ -162,12 +164,11 @@ class Session:
 
 
 def _subcommands(help_text: str, command: list[str]) -> list[str]:
-    """Release 0.1.0 names its top-level commands only in its usage lines."""
-    listed = "".join(re.findall(r"^Commands.*:\n((?: .*\n)+)", help_text, re.MULTILINE))
-    names = re.findall(r"^  (\w+)", listed, re.MULTILINE)
-    if not listed and not command:
-        names = re.findall(r"^ +vaultdb ([a-z]+)", help_text, re.MULTILINE)
-    return [name for name in dict.fromkeys(names) if name != "help"]
+    """The overview has a line for each group of commands. The help of a command has one for each subcommand."""
+    listed = "".join(re.findall(r"^Commands:\n((?: .*\n)+)", help_text, re.MULTILINE))
+    if not command:
+        return re.findall(r"\w+\b(?!:)", listed)
+    return [name for name in re.findall(r"^  (\w+)", listed, re.MULTILINE) if name != "help"]
 
 
 def _of_command(ended: subprocess.CompletedProcess[bytes]) -> Answer:

@@ -22,7 +22,7 @@ use crate::commands::cluster::dev::Dev;
 use crate::commands::cluster::probe::ProbeArgs;
 use crate::commands::cluster::recover::RecoverArgs;
 use crate::commands::etcd::EtcdArgs;
-use crate::commands::help::with_grouped_commands;
+use crate::commands::help::{node_help, with_overview};
 use crate::commands::node_args::NodeArgs;
 use crate::commands::output::print;
 use crate::commands::restore::{restorer, RestoreArgs};
@@ -32,7 +32,7 @@ use crate::node;
 
 const USAGE: &str = "vaultdb -id NAME [FLAGS] <data-dir>\n       vaultdb <COMMAND> [FLAGS]";
 
-/// A strongly consistent, replicated key-value store over HTTP. Without a command, runs a node.
+/// A strongly consistent key-value store. Without a command, runs a node.
 #[derive(Debug, Parser)]
 #[command(name = "vaultdb", bin_name = "vaultdb", version, propagate_version = true)]
 #[command(override_usage = USAGE, args_conflicts_with_subcommands = true)]
@@ -89,11 +89,14 @@ impl Command {
         }
         let root = CommandLine::command();
         let mut args = with_two_dashes(&root, args);
+        if let Some(help) = node_help(&root, &args) {
+            return Ok(Command::Print(help));
+        }
         let name = move_command_first(&root, &mut args);
         refuse_unknown_command(&root, &args, &env)?;
         split_prefix_switch(&root, &mut args);
         args.insert(0, root.get_name().into());
-        let matches = with_grouped_commands(root).try_get_matches_from(args);
+        let matches = with_overview(root).try_get_matches_from(args);
         match matches.and_then(|matches| CommandLine::from_arg_matches(&matches)) {
             Ok(CommandLine { command: Some(command), .. }) => Ok(Command::Named(command.into(), env)),
             Ok(CommandLine { command: None, node }) => Ok(Command::RunNode(Box::new(node.config(env)?))),
@@ -151,7 +154,11 @@ fn help_or_mistake(error: &clap::Error, command: &str) -> Result<Command, Failur
     // The tips, the usage and a pointer to the help follow in paragraphs of their own.
     let what = text.split("\n\n").next().unwrap_or_default();
     let what = what.strip_prefix("error: ").unwrap_or(what);
-    Err(Failure::usage(format!("{what} (see {command} --help)")))
+    let help = match command {
+        "vaultdb" => "vaultdb help node".to_owned(),
+        _ => format!("{command} --help"),
+    };
+    Err(Failure::usage(format!("{what} (see {help})")))
 }
 
 fn completions(mut root: clap::Command, shell: Shell) -> String {
@@ -254,18 +261,23 @@ mod tests {
         for args in [["-h"], ["--help"], ["-help"], ["-V"], ["--version"], ["-version"]] {
             assert!(matches!(parse_line(&args, &[]), Ok(Command::Print(_))), "{args:?}");
         }
-        let Ok(Command::Print(help)) = parse_line(&["--help"], &[]) else { panic!("no help") };
+        let Ok(Command::Print(help)) = parse_line(&["help", "node"], &[]) else { panic!("no help") };
         for flag in ["--id", "--haddr", "--raddr", "--join", "--inmem", "--advertise-haddr", "--config"] {
             assert!(help.contains(flag), "{flag}");
         }
     }
 
     #[test]
-    fn the_help_has_each_command_in_one_group() {
+    fn the_help_has_each_command_once_on_one_screen() {
         let Ok(Command::Print(help)) = parse_line(&["--help"], &[]) else { panic!("no help") };
-        for name in CommandLine::command().get_subcommands().map(clap::Command::get_name) {
-            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}");
-        }
+        assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
+        let groups = help.lines().filter_map(|line| line.strip_prefix("  ")?.split_once(':'));
+        let mut listed = Vec::from_iter(groups.flat_map(|(_, names)| names.split_whitespace()));
+        let root = CommandLine::command();
+        let mut names = Vec::from_iter(root.get_subcommands().map(clap::Command::get_name));
+        listed.sort_unstable();
+        names.sort_unstable();
+        assert_eq!(listed, names);
     }
 
     #[test]

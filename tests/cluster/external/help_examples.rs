@@ -23,17 +23,27 @@ fn lines_under<'a>(help: &'a str, title: &'a str) -> impl Iterator<Item = &'a st
     rest.map_while(|line| line.strip_prefix("  "))
 }
 
+fn help_of(topic: &[&str]) -> String {
+    String::from_utf8(succeeds(vaultdb().arg("help").args(topic))).unwrap()
+}
+
 /// The examples of a command, and then those of its subcommands.
 fn examples_of(command: &[&str]) -> Vec<String> {
-    let help = String::from_utf8(succeeds(vaultdb().args(command).arg("--help"))).unwrap();
+    let help = help_of(command);
     let lines = lines_under(&help, "Example").filter(|line| !line.starts_with('#'));
     let mut examples: Vec<String> = lines.map(str::to_owned).collect();
-    let groups = help.split("\n\n").flat_map(|paragraph| lines_under(paragraph, "Commands"));
-    let names = groups.filter_map(|line| line.split(' ').next());
+    let names = lines_under(&help, "Commands").filter_map(|line| line.split(' ').next());
     for name in names.filter(|name| !["", "help"].contains(name)) {
         examples.extend(examples_of(&[command, &[name]].concat()));
     }
     examples
+}
+
+/// The examples of a node come first, because the others need its cluster.
+fn all_examples() -> Vec<String> {
+    let overview = help_of(&[]);
+    let commands = lines_under(&overview, "Commands").flat_map(|group| group.split_whitespace().skip(1));
+    ["node"].into_iter().chain(commands).flat_map(|topic| examples_of(&[topic])).collect()
 }
 
 /// Adds what an example takes for granted, and makes it end soon. Only a failure prints something.
@@ -54,7 +64,7 @@ fn as_step(example: &str) -> String {
 
 #[test]
 fn every_example_of_the_help_works() {
-    let examples = examples_of(&[]);
+    let examples = all_examples();
     for command in ["-id", "bench", "lease", "put --", "run", "txn", "watch"] {
         let command = format!("vaultdb {command}");
         assert!(examples.iter().any(|example| example.contains(&command)), "no {command} in {examples:#?}");

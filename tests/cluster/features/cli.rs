@@ -57,11 +57,11 @@ fn bad_flags() {
         (&["-id", "n", "-inmem=perhaps"], &["--inmem", "perhaps"]),
         (&["-id", "n", "--enable-fault-injection=2"], &["--enable-fault-injection", "2"]),
         (&["-id", "n", "--config", "/no/such/file"], &["--config", "/no/such/file"]),
-        (&["-id", "n", "-no-such-flag"], &["no-such-flag", "vaultdb --help"]),
-        (&["-id", "n", "--no-such-flag=1"], &["no-such-flag", "vaultdb --help"]),
-        (&["-id", "n", "second-directory"], &["vaultdb --help"]),
-        (&["-id", "n", "-haddr"], &["--haddr", "vaultdb --help"]),
-        (&["-id", "n", "-id", "m"], &["--id", "vaultdb --help"]),
+        (&["-id", "n", "-no-such-flag"], &["no-such-flag", "vaultdb help node"]),
+        (&["-id", "n", "--no-such-flag=1"], &["no-such-flag", "vaultdb help node"]),
+        (&["-id", "n", "second-directory"], &["vaultdb help node"]),
+        (&["-id", "n", "-haddr"], &["--haddr", "vaultdb help node"]),
+        (&["-id", "n", "-id", "m"], &["--id", "vaultdb help node"]),
     ];
     for (args, named) in cases {
         assert_usage_error(&run(&[&[dir], *args].concat()), named);
@@ -120,7 +120,8 @@ fn one_dash_and_two_are_one() {
     assert_eq!(String::from_utf8_lossy(&version.stdout), format!("vaultdb {}\n", env!("CARGO_PKG_VERSION")));
     let help = run(&["-h"]);
     assert_eq!(help.status.code(), Some(0));
-    assert!(String::from_utf8_lossy(&help.stdout).contains("--join"));
+    assert!(String::from_utf8_lossy(&help.stdout).contains("vaultdb help node"));
+    assert!(String::from_utf8_lossy(&run(&["help", "node"]).stdout).contains("--join"));
 }
 
 #[test]
