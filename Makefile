@@ -115,7 +115,7 @@ demo-svg: $(BUILD_RELEASE_BINARY) ## Record a run of the demo as docs/images/dem
 	@VAULTDB_BINARY="$(RELEASE_BINARY)" scripts/demo-svg.sh $(ARGS)
 
 .PHONY: dist
-dist: $(BUILD_RELEASE_BINARY) ## Build a tar.gz, a Debian package and two container images in dist/ (VAULTDB_BINARY=...)
+dist: $(BUILD_RELEASE_BINARY) ## Build a tar.gz, a Debian package, two container images and the clients in dist/ (VAULTDB_BINARY=...)
 	@scripts/install-deps.sh --dist
 	@scripts/dist.sh
 

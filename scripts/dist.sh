@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Packages the release binary (or VAULTDB_BINARY) in dist/ (or DIST_DIR): a tar.gz, a Debian package, the container image
-# vaultdb:VERSION (or DIST_IMAGE), the image vaultdb/etcd with the same tag, and their checksums. Nothing is written there unless all
-# of them were built.
+# vaultdb:VERSION (or DIST_IMAGE), the image vaultdb/etcd with the same tag, the clients, and their checksums. Nothing is written
+# there unless all of them were built.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/compose-lib.sh
@@ -87,6 +87,7 @@ build_archive
 build_debian_package
 build_image
 build_etcd_image
+scripts/package-clients.sh "$OUT"
 (cd "$OUT" && sha256sum vaultdb* >SHA256SUMS)
 mkdir -p "$DIST_DIR"
 mv "$OUT"/* "$DIST_DIR"

@@ -42,13 +42,15 @@ trap 'for image in "$DIST_IMAGE" "$ETCD_IMAGE"; do remove_image "$image" "$WORK/
 # The limit is meant for a release. A debug build is about twice as large.
 if [[ "$BINARY" == */debug/* ]]; then export DIST_IMAGE_MB_MAX=90; fi
 scripts/dist.sh
-[ "$(cd "$DIST_DIR" && sha256sum --check SHA256SUMS | grep -c ': OK$')" = 4 ]
-pass "four packages match their checksums"
+[ "$(cd "$DIST_DIR" && sha256sum --check SHA256SUMS | grep -c ': OK$')" = 7 ]
+pass "seven packages match their checksums"
 
 tar -C "$WORK" --strip-components=1 -xzf "$DIST_DIR"/vaultdb-*-"$(uname -m)".tar.gz
 [ "$("$WORK/vaultdb" --version)" = "$("$BINARY" --version)" ]
 check_links "$WORK"
 pass "the binary in the tar.gz runs, and its manual has no dead link"
+
+deploy/tests/clients.sh "$WORK/vaultdb" "$DIST_DIR"
 
 dpkg-deb --extract "$DIST_DIR"/*.deb "$WORK/root"
 check_links "$WORK/root/usr/share/doc/vaultdb"
