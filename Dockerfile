@@ -23,7 +23,7 @@ RUN if [ -z "$PREBUILT" ]; then \
         apt-get install -y --no-install-recommends clang libclang-dev && \
         rm -rf /var/lib/apt/lists/*; \
     fi
-# `thin` builds sooner, and `pgo` runs faster: see docs/reference/performance.md.
+# `thin` builds sooner, and `pgo` runs faster: see docs/internals/builds.md.
 ARG PROFILE=release
 # The certificates that an https endpoint of --backup-to is checked against: a path in the build context. By default those of the
 # build image, if it has any.

@@ -2,6 +2,7 @@
 # Keeps results of builds and tests in the user's cache directory, where all checkouts share them. docs/internals/builds.md explains it.
 #
 # The name of an entry contains a hash of all that affects its content. So an entry is never outdated, and any entry may be deleted.
+# Each entry also has a checksum. RocksDB's build script runs again if the clone has another path, and its objects then come from ccache.
 
 CACHE=${XDG_CACHE_HOME:-~/.cache}/vaultdb/results
 CACHE_MIB_MAX="${CACHE_MIB_MAX:-8192}"

@@ -1,4 +1,8 @@
-"""Damages each kind of file in each way, on a leader, a follower and a majority, while they run and while they are stopped."""
+"""Damages each kind of file in each way, on a leader, a follower and a majority, while they run and while they are stopped.
+
+No read may be wrong, and no intact node may exit. The cluster must heal and then survive a restart. A node may lose its ID only if its
+identity file or the last segment of its log is damaged. If that happens to a majority, the case follows the advice of `vaultdb check`.
+"""
 
 import itertools
 import pickle

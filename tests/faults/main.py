@@ -1,4 +1,7 @@
-"""Runs the cases of a scenario side by side, each in namespaces of its own. docs/internals/testing.md says what they check."""
+"""Runs the cases of a scenario side by side, each in namespaces of its own. The script of each scenario says what it checks.
+
+A supervisor restarts nodes after expected exits.
+"""
 
 import argparse
 import collections

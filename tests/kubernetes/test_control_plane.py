@@ -1,4 +1,10 @@
-"""Kubernetes works on three secure nodes while they fail. The tests share a control plane, and the last one reads its log."""
+"""Kubernetes works on three secure nodes while they fail. The tests share a control plane, and the last one reads its log.
+
+Each node is killed, paused and partitioned in turn. Meanwhile, watchers must see every change once and in order. A watcher of the API
+server's cache may skip changes only after a 410. The programs have their default settings, except for shorter times in the tests of expiry
+and 410 Gone. The API server may log only the storage errors that etcd_errors.txt lists. To add the errors of a run on etcd to that file,
+pass `--store etcd --record`.
+"""
 
 import base64
 import json

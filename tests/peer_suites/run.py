@@ -1,4 +1,8 @@
-"""Runs the tests of Kubernetes or etcd on VaultDB, and compares the results with the expected failures. See run.sh."""
+"""Runs the tests of Kubernetes or etcd on VaultDB, and compares the results with the expected failures. See run.sh.
+
+The run fails if a listed test passes, if another test fails three times, if more than one test in 30 needs a retry, or if a node crashes.
+The report says whether a test of Kubernetes also fails with etcd. Such a test belongs in the list.
+"""
 
 import argparse
 import os

@@ -1,4 +1,8 @@
-"""What each suite consists of, and how its source is changed to start VaultDB."""
+"""What each suite consists of, and how its source is changed to start VaultDB.
+
+From etcd's suite, the tests of the v2 API, of discovery and of internals are left out. Its waits are scaled, and its tests of users send an
+admin token until they call `AuthEnable`. For a new minor release, adapt the edits and the expected failures, and raise `SERIES`.
+"""
 
 from dataclasses import dataclass, field
 

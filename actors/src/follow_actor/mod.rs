@@ -8,6 +8,10 @@
 //! - On the node that an operator asks, `verification.rs` examines the source before a start or a promotion.
 //!   `arrivals.rs` tells it when a client last wrote there, and `stray_writes.rs` reports those that write afterwards.
 //!
+//! `etcd/src/source/` is the connection to the source. `kv/src/follow/` defines the commands that go into the log, and on every node
+//! `storage/src/state_machine/follow_writes.rs` applies them. `actors/src/source/barrier.rs` makes a linearizable read wait until the node
+//! has reached the source's revision.
+//!
 //! Invariant: all progress is in the replicated state and each command names the state that it expects, so any of this may be
 //! dropped at any time.
 

@@ -6,6 +6,7 @@
 //! 3. Watchers that start earlier, or read too slowly, share catch-up reads of the history (`catch_up`).
 //! 4. A revision that is too large for a block is read in parts, for each watcher by itself (`large_revision`).
 //!
+//! Applying a write does no work for a watcher, and a port takes a watcher's next events only once its client has read the earlier ones.
 //! The table outlives the actor, so a restart loses nothing.
 
 mod actor;

@@ -6,6 +6,9 @@
 //! 4. `timers`: decides what is due by that clock.
 //! 5. `expiries`: decides which of the expired leases end next.
 //!
+//! A grant is an ordinary write: `storage/src/state/leases.rs` stores the lease and the names of its keys. It also finds the implicit
+//! leases that have lost their last key. When a lease ends, `storage/src/state_machine/lease_writes.rs` deletes its keys on every node.
+//!
 //! Invariant: a lease lives for its TTL after the grant or the last successful keepalive was sent.
 
 mod clock;

@@ -2,6 +2,9 @@
 //!
 //! The nodes begin with every combination of directories and settings. They take their steps in every order. Any answer may be lost
 //! or lack its leader, any node may restart, and one may lose its disk. One node at a time may act on an answer of any age.
+//!
+//! A second model has five nodes, of which two lose their disks, while messages arrive late and nodes restart. The tests also check that
+//! every allowed start completes.
 
 #![allow(clippy::unwrap_used)]
 

@@ -2,6 +2,9 @@
 //!
 //! `scenario` has the sizes and the bounds, `cluster` the steps, and `properties` what each search checks. The last tests each
 //! replace one rule, and show that the search then finds a fault. With `--nocapture`, they print the shortest trace to it.
+//!
+//! Clients put and delete, nodes crash, reports go stale and another program takes space. The search is limited to five values, three
+//! unpurged writes and one node down. The model leaves out compactions of the store, leases, quotas and inodes.
 
 mod cluster;
 mod leader;

@@ -26,7 +26,6 @@ fn reference_examples_print_what_they_show() {
         "reference/errors",
         "reference/metrics",
         "operate/monitoring",
-        "develop/coming-from",
         "internals/benchmarks",
     ] {
         walk(&mut cluster, &page(&format!("docs/{name}.md")));

@@ -206,11 +206,12 @@ fn an_added_prefix_counts_as_part_of_the_key() {
 }
 
 #[test]
-fn the_import_page_works_to_the_letter() {
+fn the_import_pages_work_to_the_letter() {
     if can_walk() {
         let mut cluster = Cluster::start(1);
         let other = Cluster::start_plan(&Plan::nodes(1));
         walk(&mut cluster, &page("docs/develop/import.md").replace(":11001", &other.join_flag(0)));
+        walk(&mut cluster, &page("docs/reference/import-formats.md"));
     }
 }
 

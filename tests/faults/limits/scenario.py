@@ -1,4 +1,10 @@
-"""Sends the largest requests to three nodes with small disks and little memory, while several faults last."""
+"""Sends the largest requests to three nodes with small ext4 disks and 256 MiB of memory, while several faults last.
+
+The seed selects the cluster's origin (new, restored, upgraded or promoted) and the shape of its data. Nodes are killed, disks fill up, the
+name server fails or the archive freezes. No node may exit by itself, and every error must be temporary. Each request must succeed within a
+minute, unless it is refused because a disk is full. If /status shows that paused nodes leave no majority, the case frees space on their
+disks. Writes of unknown outcome are repeated with their idempotency key, so that the ledger is exact.
+"""
 
 import contextlib
 import itertools

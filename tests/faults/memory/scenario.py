@@ -1,6 +1,8 @@
-"""Puts large loads on a node in a container with little memory.
+"""Puts large loads on a node in a container with little memory and no swap.
 
-A case is a memory limit in MiB. Its loads run one after the other on one node, so that later ones find the caches full.
+A case is a memory limit in MiB. Its loads run one after the other on one node, so that later ones find the caches full. Each request must
+be served or get a 429, and neither the node nor an actor may restart. While clients upload slowly or do not read their responses, a probe
+and a read must take under a second. Without --full, the loads are small enough for a development build.
 """
 
 import argparse

@@ -1,4 +1,16 @@
-"""Inflicts two rounds of random faults on five nodes, and follows their advice until the cluster is whole again."""
+"""Inflicts two rounds of random faults on five nodes, and follows their advice until the cluster is whole again.
+
+The first node has no list of peers. The seed selects a memory limit, and two faults for each round. Disks are wiped, damaged or filled, or
+they hang. Links are cut, names resolve slowly, and nodes are removed, copied or moved. The nodes restart in any order. A case fails if
+
+- an intact majority does not serve during the faults,
+- the nodes do not end as one cluster with every acknowledged write,
+- a node without a fault exits, or an empty node bootstraps although a leader can contact it, or
+- a voter loses its membership without a reason, a read replica votes, or a removed node returns.
+
+A case runs `vaultdb recover` only if at least half of the voters cannot keep their IDs. Even then, every write that an intact node has must
+survive. If a second cluster has formed, the case first saves a backup of it, which must have that cluster's writes.
+"""
 
 import os
 import shutil

@@ -1,4 +1,21 @@
 //! Deterministic simulation of whole VaultDB clusters. See docs/internals/testing.md.
+//!
+//! Each run checks these rules:
+//! - Raft: a term has one leader, and no node changes its vote. Logs match, and a committed entry never changes.
+//! - Replicas: no uncommitted entry is applied, and state hashes agree.
+//! - Keys: writes, `linearizable` reads and `lease` reads are linearizable. `max_staleness`, `min_revision` and conditions hold.
+//! - Outcomes: a refused write never takes effect, and an idempotent one at most once.
+//! - Transactions: each revision and response agrees with a model that shares no logic with the nodes.
+//! - History: a read of the past gives that revision's state, and is refused only after its compaction.
+//! - Watches: every event arrives once, in order and in whole revisions, also after a change of node.
+//! - Leases: no lease ends early, or while its client sends keepalives to a majority. Its keys are deleted with it, and no others. A lease
+//!   that a write has created ends with its last key, unless it was renewed.
+//! - Locks: the oldest key holds the lock, fencing tokens rise, and a request that gives up leaves the queue.
+//! - Times: once all clocks are right, a read at a later time gets the correct revision to within a second, or is refused.
+//! - Sites: the cluster survives the loss of each zone, and leadership returns without flapping.
+//! - Disk space: a brief shortage costs no history and no snapshot. Deletes still work while nodes are short of space, and every node
+//!   resumes by itself.
+//! - Recovery: within 90 seconds after the faults, all nodes are voters with the same state and serve every key.
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu")))]
 compile_error!("the simulator needs Linux on x86-64 with glibc");
