@@ -289,7 +289,9 @@ impl From<BodyError<Error>> for Error {
 impl From<Foreign<'_>> for Error {
     fn from(foreign: Foreign<'_>) -> Self {
         let reason = match foreign {
-            Foreign::Host(_) => "the host is not a known name of this node: allow it with --allowed-host",
+            Foreign::Host(_) => {
+                "the host is not a known name of this node: add it to --allowed-host, or in etcd mode to VAULTDB_ALLOWED_HOSTS"
+            }
             Foreign::Origin { .. } | Foreign::Site => "web pages of other sites may not use this node",
         };
         Self::new(Code::PermissionDenied, reason)

@@ -76,6 +76,11 @@ def test_a_member_on_loopback_serves_only_its_own_names_unless_told_otherwise(si
     site.start_all([1], "--host-whitelist=*")
     requests = [(0, "localhost"), (0, "printer.local"), (1, "printer.local")]
     assert [site.request(number, "/v3/kv/range", {"key": "YQ=="}, Host=name)[0] for number, name in requests] == [200, 403, 200]
+    assert "VAULTDB_ALLOWED_HOSTS" in site.request(0, "/v3/kv/range", {"key": "YQ=="}, Host="printer.local")[1]
+    site.variables["VAULTDB_ALLOWED_HOSTS"] = "printer.local"
+    site.start_all([2])
+    names = ["localhost", "printer.local", "scanner.local"]
+    assert [site.request(2, "/v3/kv/range", {"key": "YQ=="}, Host=name)[0] for name in names] == [200, 200, 403]
 
 
 def test_a_file_replaces_all_flags_and_only_its_ports_are_open(site: Launcher) -> None:

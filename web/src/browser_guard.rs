@@ -25,7 +25,7 @@ fn explain(foreign: Foreign<'_>) -> Problem {
     match foreign {
         Foreign::Host(name) => {
             let detail = format!(
-                "{} is not a known name of this node: use its IP address, or allow the name with --allowed-host",
+                "{} is not a known name of this node: use its IP address, or add the name to --allowed-host or VAULTDB_ALLOWED_HOSTS",
                 echo(name.as_bytes())
             );
             Problem::new(Code::WrongHost, detail)
