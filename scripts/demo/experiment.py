@@ -13,6 +13,7 @@ import checks
 import history
 from load import PREFIX, outcome
 
+INJECT_SECONDS_MAX = 30.0
 DETECT_SECONDS_MAX = 30.0
 SERVING_SECONDS_MAX = 60.0
 HEALTHY_SECONDS_MAX = 90.0
@@ -99,7 +100,9 @@ class Experiment:
 
     def inject(self, node, kind, **fields):
         body = json.dumps({"kind": kind, **fields}).encode()
-        answer = api.call(self.cluster.ports[node], "POST", "/v1/faults", body, {"Content-Type": "application/json"})
+        headers = {"Content-Type": "application/json"}
+        # To flip bits, the node reads and syncs a whole file, which takes seconds on a busy machine.
+        answer = api.call(self.cluster.ports[node], "POST", "/v1/faults", body, headers, seconds=INJECT_SECONDS_MAX)
         if answer is None or answer[0] != 200:
             reason = "no response" if answer is None else f"{answer[0]} {api.parsed(answer[1]).get('detail', '')}"
             raise checks.Failed(f"node{node} rejected the fault {kind}: {reason}")
