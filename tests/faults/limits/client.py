@@ -120,7 +120,8 @@ class Client:
         self.store({key: self.value(1) for key in sorted(self.ledger.keys())[:TXN_OPERATIONS_MAX]})
 
     def delete_everything(self, prefix: str = "") -> None:
-        self.send("POST", "/v1/txn", json.dumps({"then": [{"delete": {"prefix": prefix}}]}))
+        keys = {"prefix": prefix} if prefix else {"all": True}
+        self.send("POST", "/v1/txn", json.dumps({"then": [{"delete": keys}]}))
         self.ledger.delete(key for key in self.ledger.keys() if key.startswith(prefix))
 
     def revoke(self) -> None:
