@@ -58,10 +58,10 @@ tier_release_check() {
     waiting   ignored          60 with_etcdctl ignored_tests
     waiting   new-seeds        90 with_etcdctl with_new_seeds seeded_tests
     # Some of these lock the directory of the development build, so the later steps must not compile there.
-    # Their timeouts are long, because the fault scenarios can leave them no processor for half an hour.
     computing simulator        90 scripts/simulate.sh --count "$(sequences 420)"
     computing planted-bugs     60 scripts/simulate.sh --bugs
-    computing rustdoc          90 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
+    computing rustdoc          30 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
+    # This build runs beside the fault scenarios, which can keep all processors busy for half an hour.
     computing fuzz-build       90 scripts/fuzz.sh --build
     waiting   demo             20 on_debug demo --processes --fast
     waiting   demo-containers  20 on_debug demo --compose

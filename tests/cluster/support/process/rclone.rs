@@ -26,7 +26,8 @@ impl Rclone {
         fs::create_dir_all(dir.path().join("buckets").join(BUCKET)).unwrap();
         let mut command = Command::new(program);
         command.env_clear().env("HOME", dir.path()).current_dir(dir.path()).stdin(Stdio::null());
-        // The cache is short, because tests write files past the server. With 0, rclone clears it in a busy loop that starves requests.
+        // The cache time is short, because tests also write to the directory directly.
+        // With a time of 0, rclone clears its cache in a busy loop, which delays all requests.
         command.args(["serve", "s3", "buckets", "--quiet", "--dir-cache-time=10ms"]);
         command.args([format!("--addr=127.0.0.1:{port}"), format!("--auth-key={KEY_ID},{SECRET_KEY}")]);
         let server = Running(command.spawn().unwrap());
