@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeMetrics};
 use vaultdb_kv::{unix_ms, Health};
 
+use crate::runtime::hang_detection::Turn;
 use crate::runtime::process_stats::{current_thread, SystemStats, ThreadStats};
 use crate::status::Finding;
 
@@ -217,9 +218,12 @@ impl ComponentState {
         self.event_loop.lock().as_ref().is_some_and(|metrics| metrics.worker_park_unpark_count(0) % 2 == 1)
     }
 
-    /// Returns the kernel's statistics of the actor's thread, or `None` if it has no thread yet or the kernel provides none.
-    pub fn thread_stats(&self, source: &dyn SystemStats) -> Option<ThreadStats> {
-        source.thread(self.thread.lock().as_deref()?).ok()
+    /// Returns the kernel's statistics of the actor's thread, and the current turn of its event loop.
+    /// Returns `None` if the actor has no thread yet, or the kernel provides no statistics.
+    pub fn thread_stats(&self, source: &dyn SystemStats) -> Option<(ThreadStats, Turn)> {
+        let stats = source.thread(self.thread.lock().as_deref()?).ok()?;
+        // tokio adds to this time only between two turns.
+        Some((stats, Turn(self.event_loop.lock().as_ref()?.worker_total_busy_duration(0))))
     }
 
     pub fn health(&self) -> HealthState {

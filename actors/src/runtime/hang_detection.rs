@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use crate::runtime::process_stats::ThreadStats;
 
-/// A thread that has used this much processor time without an answer is in an endless loop. One turn of an event loop
-/// takes far less, whatever its load.
+/// A thread that has used this much processor time in one turn of its event loop is in an endless loop.
+/// The wait for an answer has no such bound: a busy `LocalSet` gives tasks that other threads have woken only one place in 31.
 const COMPUTING_MAX: Duration = Duration::from_secs(10);
 /// A thread that is held up for this long is in a deadlock. A new thread would wait for the same lock, so an earlier restart
 /// would only make the node exit.
 const HELD_UP_MAX: Duration = Duration::from_secs(60);
+
+/// Identifies a turn of an event loop by the time that the loop has worked before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Turn(pub Duration);
 
 /// The time since an actor should have answered. All times are running time of the process.
 #[derive(Debug, Clone, Copy)]
@@ -21,13 +25,14 @@ pub(crate) struct Silence {
     still_since: Duration,
     /// The same, but a thread that is held up counts as moving.
     stuck_since: Duration,
-    /// Processor time that the thread had used when it was first checked, and when it was last checked.
+    /// Processor time that the thread had used when it was first checked in its current turn, and when it was last checked.
     used: Option<(Duration, Duration)>,
+    turn: Turn,
 }
 
 impl Silence {
     pub fn new(now: Duration) -> Self {
-        Self { began: now, still_since: now, stuck_since: now, used: None }
+        Self { began: now, still_since: now, stuck_since: now, used: None, turn: Turn::default() }
     }
 
     pub fn duration(&self, now: Duration) -> Duration {
@@ -36,11 +41,17 @@ impl Silence {
 
     /// Whether the thread has stood still for `still_max`, or is in an endless loop. Called at regular intervals. Without
     /// stats the thread counts as standing still.
-    pub fn is_hang(&mut self, now: Duration, thread: Option<ThreadStats>, still_max: Duration) -> bool {
+    pub fn is_hang(
+        &mut self,
+        now: Duration,
+        thread: Option<(ThreadStats, Turn)>,
+        still_max: Duration,
+    ) -> bool {
         let mut computed = Duration::ZERO;
-        if let Some(ThreadStats { is_runnable, is_held_up, used }) = thread {
+        if let Some((ThreadStats { is_runnable, is_held_up, used }, turn)) = thread {
             let (first, last) = self.used.unwrap_or((used, used));
-            self.used = Some((first, used));
+            let first = if turn == self.turn { first } else { used };
+            (self.used, self.turn) = (Some((first, used)), turn);
             computed = used.saturating_sub(first);
             if is_runnable || used > last {
                 self.still_since = now;
@@ -61,6 +72,14 @@ mod tests {
 
     /// The first check, in ms, that finds a hang.
     fn hang_ms(thread: impl Fn(u64) -> Option<ThreadStats>) -> Option<u64> {
+        hang_ms_with_turns(thread, |_| 0)
+    }
+
+    fn hang_ms_with_turns(
+        thread: impl Fn(u64) -> Option<ThreadStats>,
+        turn: impl Fn(u64) -> u64,
+    ) -> Option<u64> {
+        let thread = |ms| Some((thread(ms)?, Turn(Duration::from_millis(turn(ms)))));
         let mut silence = Silence::new(Duration::ZERO);
         let mut is_hang = |ms| silence.is_hang(Duration::from_millis(ms), thread(ms), STILL_MAX);
         (100..100_000).step_by(100).find(|ms| is_hang(*ms))
@@ -91,5 +110,12 @@ mod tests {
     fn an_endless_loop_is_a_hang() {
         assert_eq!(hang_ms(|ms| stats(true, ms)), Some(10_100));
         assert_eq!(hang_ms(|ms| stats(true, ms / 2)), Some(20_100), "on a busy machine");
+    }
+
+    #[test]
+    fn only_the_time_of_one_turn_counts_as_an_endless_loop() {
+        let busy = |ms| stats(true, ms);
+        assert_eq!(hang_ms_with_turns(busy, |ms| ms / 9_000), None, "long turns");
+        assert_eq!(hang_ms_with_turns(busy, |ms| ms.min(30_000)), Some(40_000), "a loop after a busy time");
     }
 }

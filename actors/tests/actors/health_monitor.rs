@@ -1,10 +1,13 @@
 //! The health monitor reports every kind of problem with its reason, and reports when it is over.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::mpsc::channel;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::channel::oneshot;
 use vaultdb_actors::process_stats::ThreadStats;
 use vaultdb_actors::replica::{DiskWait, Replica};
 use vaultdb_actors::{ActorFault, Divergence, EventKind, HealthOptions, Options};
@@ -82,6 +85,35 @@ async fn an_actor_on_a_busy_machine_does_not_count_as_hung() {
     assert!(!node.events().iter().any(|event| is_restart(event.what)), "{:?}", node.events());
     *stats.thread.lock() = thread(false);
     until("it is replaced", || async { node.restarts("raft").await == 1 }).await;
+}
+
+/// The probe waits behind the tasks that another thread has woken, while a flood keeps the worker computing.
+#[actix::test]
+async fn an_actor_on_a_flooded_worker_does_not_count_as_hung() {
+    const WOKEN_TASKS: usize = 60;
+    const STEP_TIME: Duration = Duration::from_millis(20);
+    let (node, stats) = with_stats(impatient().health).await;
+    let (wakes, woken): (Vec<_>, Vec<_>) = (0..WOKEN_TASKS).map(|_| oneshot::channel::<()>()).unzip();
+    let last_task = woken.into_iter().map(actix_rt::spawn).collect::<Vec<_>>().pop().unwrap();
+    // The tasks must have begun to wait before they are woken.
+    actix_rt::spawn(async {}).await.unwrap();
+    std::thread::spawn(move || drop(wakes)).join().unwrap();
+    let mut used = Duration::ZERO;
+    let flood = actix_rt::spawn(poll_fn(move |cx| {
+        used += STEP_TIME;
+        *stats.thread.lock() = Some(ThreadStats { is_runnable: true, is_held_up: false, used });
+        // The monitor needs real time for its checks.
+        std::thread::sleep(Duration::from_millis(1));
+        cx.waker().wake_by_ref();
+        if last_task.is_finished() {
+            Poll::Ready(used)
+        } else {
+            Poll::Pending
+        }
+    }));
+    assert!(flood.await.unwrap() >= Duration::from_secs(30), "the probe has not waited long");
+    assert!(node.has_event("store", EventKind::Degraded), "{:?}", node.events());
+    assert!(!node.has_event("store", EventKind::Hung), "{:?}", node.events());
 }
 
 /// A new actor would wait for the same lock, until the node exits.
