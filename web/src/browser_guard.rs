@@ -25,7 +25,8 @@ fn explain(foreign: Foreign<'_>) -> Problem {
     match foreign {
         Foreign::Host(name) => {
             let detail = format!(
-                "{} is not a known name of this node: use its IP address, or add the name to --allowed-host or VAULTDB_ALLOWED_HOSTS",
+                "{} is not a known name of this node: use its IP address, or add the name to --allowed-host, \
+                 or in etcd mode to VAULTDB_ALLOWED_HOSTS",
                 echo(name.as_bytes())
             );
             Problem::new(Code::WrongHost, detail)

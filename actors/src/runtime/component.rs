@@ -222,7 +222,7 @@ impl ComponentState {
     /// Returns `None` if the actor has no thread yet, or the kernel provides no statistics.
     pub fn thread_stats(&self, source: &dyn SystemStats) -> Option<(ThreadStats, Turn)> {
         let stats = source.thread(self.thread.lock().as_deref()?).ok()?;
-        // tokio adds to this time only between two turns.
+        // tokio updates the busy duration only between two turns.
         Some((stats, Turn(self.event_loop.lock().as_ref()?.worker_total_busy_duration(0))))
     }
 

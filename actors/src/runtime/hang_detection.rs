@@ -8,7 +8,8 @@ use std::time::Duration;
 use crate::runtime::process_stats::ThreadStats;
 
 /// A thread that has used this much processor time in one turn of its event loop is in an endless loop.
-/// The wait for an answer has no such bound: a busy `LocalSet` gives tasks that other threads have woken only one place in 31.
+///
+/// A probe may wait much longer. It wakes its actor from another thread, and a busy `LocalSet` runs 30 other tasks for each such one.
 const COMPUTING_MAX: Duration = Duration::from_secs(10);
 /// A thread that is held up for this long is in a deadlock. A new thread would wait for the same lock, so an earlier restart
 /// would only make the node exit.
@@ -50,6 +51,7 @@ impl Silence {
         let mut computed = Duration::ZERO;
         if let Some((ThreadStats { is_runnable, is_held_up, used }, turn)) = thread {
             let (first, last) = self.used.unwrap_or((used, used));
+            // A new turn shows that the thread was in no endless loop.
             let first = if turn == self.turn { first } else { used };
             (self.used, self.turn) = (Some((first, used)), turn);
             computed = used.saturating_sub(first);
@@ -116,6 +118,6 @@ mod tests {
     fn only_the_time_of_one_turn_counts_as_an_endless_loop() {
         let busy = |ms| stats(true, ms);
         assert_eq!(hang_ms_with_turns(busy, |ms| ms / 9_000), None, "long turns");
-        assert_eq!(hang_ms_with_turns(busy, |ms| ms.min(30_000)), Some(40_000), "a loop after a busy time");
+        assert_eq!(hang_ms_with_turns(busy, |ms| ms.min(30_000)), Some(40_000), "no new turn after 30 s");
     }
 }
