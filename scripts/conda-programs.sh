@@ -31,6 +31,10 @@ if [ "$(cat "$prefix/installed" 2>/dev/null)" != "${packages[*]}" ]; then
     rm -rf "$prefix"
     "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "${packages[@]}" >&2 ||
         die "${installer##*/} could not install ${packages[*]}"
+    # micromamba can exit with 0 when it is interrupted.
+    for program in "${programs[@]}"; do
+        [ -x "$prefix/bin/$program" ] || die "${installer##*/} has not installed $program"
+    done
     echo "${packages[*]}" >"$prefix/installed"
 fi
 echo "$prefix/bin"
