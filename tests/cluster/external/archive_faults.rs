@@ -86,7 +86,9 @@ fn random_moments_are_restored(archive: &Archive, mut set_down: impl FnMut(bool)
     cluster.kill9_all(&cluster.running());
 
     println!("revisions {first} to {}, in {} ms", ledger.last_revision(), ended_ms - began_ms);
-    assert_eq!(archive.gaps(), []);
+    // If the leader changes during the first full backup, the new one begins its own. The older backup may still arrive, before a gap.
+    let gaps = archive.gaps();
+    assert!(gaps.len() <= 1 && gaps.iter().all(|(_, before)| *before <= first), "{gaps:?}");
     archive.check_newest(&ledger);
     thread::scope(|scope| {
         for _ in 0..RESTORERS {
