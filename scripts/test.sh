@@ -64,7 +64,6 @@ tier_release_check() {
     # This build runs beside the fault scenarios, which can keep all processors busy for half an hour.
     computing fuzz-build       90 scripts/fuzz.sh --build
     waiting   demo             20 on_debug demo --processes --fast
-    waiting   demo-containers  20 on_debug demo --compose
     waiting   compose          45 on_release tests/compose/run.sh --full
     waiting   packages         90 on_release deploy/tests/run.sh
     # The pods need a quarter of a processor. No later step builds or removes images meanwhile.
@@ -83,6 +82,8 @@ tier_release_check() {
     waiting   limits           30 on_release tests/faults/run.sh limits --seed 9,15,56 --jobs 2
     waiting   damage           90 on_release tests/faults/run.sh damage --mode native --jobs 7
     waiting   damage-etcd-mode 30 on_release tests/faults/run.sh damage --mode etcd --only flipped --jobs 7
+    # Priorities hold only within a control group. Beside a build, five containers of the development build would get one processor.
+    timed     demo-containers  20 on_debug demo --compose
     timed     fuzz             30 scripts/fuzz.sh 30
     timed     etcd-heavy       10 on_release tests/etcd/run.sh -m heavy -n 0
     timed     cost             60 on_release cost_of_processes
