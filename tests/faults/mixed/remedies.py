@@ -13,7 +13,7 @@ import advice
 from mixed.cluster import Cluster
 from mixed.plan import FIRST
 
-# For this long, the operator watches a cluster without a leader whose majority may be lost.
+# For this long, the operator watches what may still heal: a cluster without a leader, or a second cluster that has withdrawn.
 PATIENCE_SECONDS = 4
 # This only bounds the test.
 TWO_CLUSTERS_SECONDS_MAX = 30
@@ -28,7 +28,7 @@ class Remedies:
         self.harm = cluster.harm
         self.clients = cluster.clients
         self.followed: set[str] = set()
-        self.led_at = self.alone_at = time.monotonic()
+        self.led_at = self.alone_at = self.unadvised_at = time.monotonic()
 
     def make_whole(self) -> None:
         cluster = self.cluster
@@ -53,7 +53,7 @@ class Remedies:
                 self.followed.add("replaced a node")
                 cluster.add_empty(cluster.nodes[name], leader)
             return self.has_verified_data() and self.is_whole()
-        self.alone_at = time.monotonic()
+        self.alone_at = self.unadvised_at = time.monotonic()
         may_have_stopped = self.harm.forgetful and not cluster.has_majority_without(self.harm.forgetful)
         if may_have_stopped and time.monotonic() > self.led_at + PATIENCE_SECONDS:
             self.recover()
@@ -113,7 +113,11 @@ class Remedies:
         cluster = self.cluster
         younger = {name: view.cluster_id for name, view in cluster.views.items() if view.cluster_id != cluster.id}
         nodes = [cluster.nodes[name] for name in younger]
-        if not all(advice.has_withdrawn(node) and advice.advises_backup_and_empty_start(node) for node in nodes):
+        if not nodes or not all(advice.has_withdrawn(node) and advice.advises_backup_and_empty_start(node) for node in nodes):
+            self.unadvised_at = time.monotonic()
+            return
+        # An unused node withdraws while the real cluster has no leader. It starts over once its next inquiry has found one.
+        if time.monotonic() < self.unadvised_at + PATIENCE_SECONDS:
             return
         for node in nodes:
             if not self.has_clients:
