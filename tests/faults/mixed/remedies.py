@@ -116,7 +116,7 @@ class Remedies:
         if not nodes or not all(advice.has_withdrawn(node) and advice.advises_backup_and_empty_start(node) for node in nodes):
             self.unadvised_at = time.monotonic()
             return
-        # An unused node withdraws while the real cluster has no leader. It starts over once its next inquiry has found one.
+        # A node without writes returns by itself soon after the real cluster has elected a leader. Until then, it gives the same advice.
         if time.monotonic() < self.unadvised_at + PATIENCE_SECONDS:
             return
         for node in nodes:
