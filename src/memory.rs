@@ -9,7 +9,7 @@ use vaultdb_config::{Config, MemoryShares};
 
 use crate::failure::Failure;
 
-/// Milliseconds for which mimalloc keeps freed memory. Its default, a second, saves page faults, and costs 100 MiB under large writes.
+/// Sets how long mimalloc keeps freed memory. By default, that is up to four seconds, which saves page faults but costs memory.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 /// With less memory, the allocator keeps none.
 const PURGE_DELAY_BYTES_MIN: u64 = 1 << 30;
