@@ -8,12 +8,16 @@ use std::time::{Duration, Instant};
 use vaultdb_consensus::RaftOptions;
 use vaultdb_kit::clusters::{eventually, Cluster, Plan};
 use vaultdb_kit::disks::{keep_free, RESERVE_BYTES};
-use vaultdb_kv::{Command, FaultKind, Key};
+use vaultdb_kv::transaction::{Operation, Txn};
+use vaultdb_kv::{Command, ConditionalWrite, FaultKind, Key, KeySet, Write};
 
-/// Deleting an absent key adds no history, so snapshots keep their size.
-fn deletes(count: usize, key_bytes: usize) -> Vec<Arc<Command>> {
-    let delete = Arc::new(Command::Delete { key: Key::new("k".repeat(key_bytes)).unwrap() });
-    vec![delete; count]
+/// Returns log entries of about this many kilobytes each. They delete an absent key, which adds no history, so snapshots keep their size.
+fn deletes(count: usize, kilobytes: usize) -> Vec<Arc<Command>> {
+    let keys = KeySet::One(Key::new("k".repeat(1_000)).unwrap());
+    let success = vec![Operation::Delete { keys, with_before: false }; kilobytes];
+    let txn = Write::Txn(Arc::new(Txn { compare: vec![], success, failure: vec![] }));
+    let entry = Arc::new(Command::ConditionalWrite(Box::new(ConditionalWrite::new(txn, vec![], None))));
+    vec![entry; count]
 }
 
 /// Grows the log until `done` is ready.
@@ -59,8 +63,10 @@ async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_a
     let replaced = eventually("it gets a snapshot instead", || {
         (cluster.nodes[slow].status().transfer_totals.installed > 0).then_some(())
     });
-    // The link passes about 400 entries a second, whatever their size. Large batches of large entries outrun it even on a busy machine.
-    write_until(&cluster, &[leader, fast], &deletes(128, 4_000), Duration::ZERO, replaced).await;
+    // The link passes two entries a second. On a full disk, the follower must fall behind by 10 MiB, and each entry takes a round trip
+    // to the other follower. So the entries are large, or a busy machine would not write enough in time.
+    // The pause limits the memory that the logs take if they are never purged.
+    write_until(&cluster, &[leader, fast], &deletes(4, 128), Duration::from_millis(25), replaced).await;
     cluster.faults.clear(None);
     cluster.put_among(&[leader, fast], "last", "v").await;
     assert_eq!(cluster.read(slow, "last", 5_000).await.unwrap().as_deref(), Some("v"));
@@ -103,6 +109,6 @@ async fn new_node_catches_up_although_the_log_grows_faster_than_snapshots_are_se
     eventually("the log is purged", || (cluster.nodes[0].status().purged > 0).then_some(())).await;
     cluster.join("node1").await;
     let caught_up = cluster.wait_voters(2);
-    write_until(&cluster, &[0], &deletes(8, 1_000), Duration::from_millis(10), caught_up).await;
+    write_until(&cluster, &[0], &deletes(8, 1), Duration::from_millis(10), caught_up).await;
     cluster.stop().await;
 }
