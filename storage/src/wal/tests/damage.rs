@@ -121,6 +121,19 @@ fn lost_sectors_before_the_last_batch() {
     }
 }
 
+/// A purge would remove such a segment. The next one would then count as the first ever written, and its batch numbers would not fit.
+#[test]
+fn a_segment_numbered_zero_is_refused() {
+    let log_in = |number| {
+        let (mut state, mut framed) = (Vec::new(), Vec::new());
+        record::put(&mut state, &record::Record::State(record::LogState::default()));
+        sector::frame(&mut framed, number, 0, 1, &state);
+        Image::from([(segment::name(number), framed)])
+    };
+    assert_eq!(recovered(&log_in(1)), Some(Vec::new()));
+    assert_eq!(recovered(&log_in(0)), None);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
