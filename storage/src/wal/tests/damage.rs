@@ -121,7 +121,6 @@ fn lost_sectors_before_the_last_batch() {
     }
 }
 
-/// A purge would remove such a segment. The next one would then count as the first ever written, and its batch numbers would not fit.
 #[test]
 fn a_segment_numbered_zero_is_refused() {
     let log_in = |number| {
