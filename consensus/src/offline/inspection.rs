@@ -182,8 +182,8 @@ impl Inspection {
         for source in candidates.into_iter().flatten() {
             let last_log =
                 DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), source.applied(), |_, _| Ok(()))?;
-            let is_nothing = matches!(source, Source::Log) && last_log.is_none();
-            if !is_nothing && best.as_ref().is_none_or(|best| last_log > best.last_log) {
+            // A source without any entry is never chosen, because it has nothing to recover.
+            if last_log > best.as_ref().and_then(|best| best.last_log) {
                 best = Some(Recovery { source, last_log });
             }
         }

@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
+use vaultdb_storage::{StateMachine, StoreOptions};
+
 use super::damage::{contents, flip_one, shorten_log};
 use super::rebuild::{check, plan, supervise, wait_repaired, REBUILT_LIMIT, UNFIT};
 use super::repair::{filled, filled_by, lose, write_until_purged};
@@ -118,6 +120,23 @@ fn a_recovery_begins_from_the_snapshot_if_that_leads_further_and_only_after_a_ye
         cluster.wait_formed();
         history.verify(&cluster.ports());
     }
+}
+
+/// The state of a young node is empty on the disk until its first flush, so its log is the only copy of its writes.
+#[test]
+fn a_lost_log_beside_an_empty_state_calls_for_a_backup() {
+    let mut cluster = Cluster::start(1);
+    cluster.must_put(0, "key", "lost");
+    cluster.kill9(0);
+    let data = cluster.nodes[0].data.clone();
+    // A flush may have come before the kill, so the test creates the empty state itself.
+    lose(&cluster, 0, &["rocksdb", "wal"]);
+    drop(StateMachine::open(&data, StoreOptions::default()).unwrap());
+
+    check(&cluster, 0, UNFIT, &["log: DAMAGED", "state: intact, empty", "last_log: unknown"]);
+    let mut recover = vaultdb();
+    recover.args(["recover", "--force-new-cluster", "--yes", "-id", "node0"]).arg(&data);
+    fails(&mut recover, UNFIT, &["wal is corrupt: it is missing"]);
 }
 
 #[test]
