@@ -34,6 +34,7 @@ const SALVAGED_LOG: &str = "wal-salvaged";
 const FORMER_LOG: &str = "wal-former";
 /// A state that is to replace the damaged one is opened here, until the operator has agreed.
 const TRIAL: &str = "recovering";
+const NOTHING_LEFT: &str = "it has nothing to recover: choose another node, or restore a backup";
 
 /// The open data directory of a survivor.
 #[derive(Debug)]
@@ -130,7 +131,7 @@ impl Survivor {
             })?,
         };
         let Unapplied { membership, instance, skipped_revisions, .. } = unapplied;
-        let membership = membership.ok_or_else(|| refused("it has no data of its cluster yet"))?;
+        let membership = membership.ok_or_else(|| refused(NOTHING_LEFT))?;
         let identity_damage = known.is_none().then(|| "identity.json is damaged or missing".to_owned());
         let identity = known.map_or_else(|| identity_from_data(data_dir, name, &membership, instance), Ok)?;
         let (node_id, own_cluster) =
@@ -320,8 +321,8 @@ fn open_stores(data_dir: &Path, store: StoreOptions, log: LogOptions) -> Result<
         let found = inspect(data_dir, &store)?;
         let damage = found.state.clone().err().or(found.log.damage.clone());
         let lost = || StorageError::Corrupt {
-            what: data_dir.join("rocksdb").display().to_string(),
-            reason: damage.clone().unwrap_or_default(),
+            what: data_dir.display().to_string(),
+            reason: format!("{NOTHING_LEFT} ({})", damage.as_deref().unwrap_or_default()),
         };
         match found.recovery(data_dir)?.ok_or_else(lost)?.source {
             Source::State(_) if damage.is_none() && moved_log(data_dir).is_none() => {}

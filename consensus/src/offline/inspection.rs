@@ -182,7 +182,7 @@ impl Inspection {
         for source in candidates.into_iter().flatten() {
             let last_log =
                 DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), source.applied(), |_, _| Ok(()))?;
-            // A source without any entry is never chosen, because it has nothing to recover.
+            // A source without any entry has nothing to recover. It is never chosen, because `None` exceeds nothing.
             if last_log > best.as_ref().and_then(|best| best.last_log) {
                 best = Some(Recovery { source, last_log });
             }

@@ -222,10 +222,10 @@ impl<'a, P: Payload> Scan<'a, P> {
     /// Takes the batch number from the first segment. If earlier ones were purged, this one was durable by then, so it must be valid.
     fn read_first_batch_number(&mut self, reader: &mut SectorReader<'a>) -> Result<(), StorageError> {
         let number = reader.number;
-        // If such a segment were accepted and later purged, its successor would count as the first ever written.
+        // If a segment 0 were accepted and later purged, its successor would count as the first ever written.
         if number < FIRST_SEGMENT {
             let name = segment::name(number);
-            return Err(corrupt(self.disk, format!("{name} is not a segment: their numbers begin at 1")));
+            return Err(corrupt(self.disk, format!("{name} is invalid: segment numbers begin at 1")));
         }
         if number == FIRST_SEGMENT {
             return Ok(());

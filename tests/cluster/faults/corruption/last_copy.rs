@@ -136,7 +136,8 @@ fn a_lost_log_beside_an_empty_state_calls_for_a_backup() {
     check(&cluster, 0, UNFIT, &["log: DAMAGED", "state: intact, empty", "last_log: unknown"]);
     let mut recover = vaultdb();
     recover.args(["recover", "--force-new-cluster", "--yes", "-id", "node0"]).arg(&data);
-    fails(&mut recover, UNFIT, &["wal is corrupt: it is missing"]);
+    let refusal = format!("{} is corrupt: it has nothing to recover", data.display());
+    fails(&mut recover, UNFIT, &[&refusal, "restore a backup", "wal is corrupt: it is missing"]);
 }
 
 #[test]
