@@ -182,7 +182,7 @@ impl Inspection {
         for source in candidates.into_iter().flatten() {
             let last_log =
                 DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), source.applied(), |_, _| Ok(()))?;
-            // A source without any entry has nothing to recover. It is never chosen, because `None` exceeds nothing.
+            // A source without any entry is never chosen: its `last_log` is `None`, which is the lowest value.
             if last_log > best.as_ref().and_then(|best| best.last_log) {
                 best = Some(Recovery { source, last_log });
             }

@@ -25,12 +25,12 @@ const DAMAGED: i32 = 70;
 const FETCH: &str = "\
 Start the node, and any other member whose state is intact. The node keeps its vote, and copies that state.
 If no member has an intact state, run `vaultdb recover --force-new-cluster` on the node with the highest
-last_log. If every last_log is unknown, restore a backup with `vaultdb restore`.";
+last_log. If every last_log is unknown or none, restore a backup with `vaultdb restore`.";
 const REBUILD: &str = "\
 Start the node, and a majority of the voters besides it. It moves its data to quarantined/ and joins again.
 If no such majority is left, check all nodes. Choose the one with the highest last_log, and run
-`vaultdb recover --force-new-cluster` on it. Later writes are lost. If every last_log is unknown,
-restore a backup.";
+`vaultdb recover --force-new-cluster` on it. Later writes are lost. If every last_log is unknown
+or none, restore a backup.";
 const UNFINISHED: &str = "\
 A recovery of this node was interrupted, so its last_log may be too low. Run that command again.";
 const SECRET: &str = "Start the node. It restores cluster-secret from its own copy.";
