@@ -223,10 +223,14 @@ fn flushes_do_not_wait_for_a_compaction_that_cannot_succeed() {
 
 /// A node whose flush has found the disk full.
 fn with_waiting_flush(env: &[(&'static str, &str)]) -> Option<Nodes> {
-    let nodes = Nodes::start_with(&[DISK_MIB], env)?;
+    let mut nodes = Nodes::start_with(&[DISK_MIB], env)?;
     // This is more log than a full disk may keep, so the node will flush to purge it.
     nodes.write(3, 0);
     nodes.cluster.must_put(0, "unflushed", "v");
+    // Filling the disk takes time. A node that saw it nearly full would flush while there is still space.
+    nodes.cluster.pause(0);
+    nodes.disks[0].leave(0);
+    nodes.cluster.resume(0);
     eventually("RocksDB finds the disk full", LIMIT, || {
         nodes.disks[0].leave(0);
         let node = &nodes.cluster.nodes[0];
