@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustix::process::{kill_process_group, Pid, Signal};
 
-use crate::features::dev::listed_nodes;
+use crate::features::dev::{listed_nodes, DEV_PORTS};
 use crate::support::commands::succeeds;
 use crate::support::page::{as_page, can_walk, page, steps, walk};
 use crate::support::{can_run, eventually, Cluster, Plan};
@@ -76,11 +76,19 @@ impl Drop for CtrlC {
     }
 }
 
+/// The command lines that name a path in `dir`.
+fn processes_in(dir: &Path) -> Vec<String> {
+    let processes = fs::read_dir("/proc").unwrap().flatten();
+    let lines = processes.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
+    lines.filter(|line| line.contains(dir.to_str().unwrap())).collect()
+}
+
 /// Starts the nodes with the first command of `text`, and runs its examples as if in a second terminal.
 fn follow(text: &str) {
     if !can_walk() || !can_run(&["make"]) {
         return;
     }
+    let _ports = DEV_PORTS.lock();
     let mut cluster = Cluster::prepare(&Plan::nodes(5));
     let dir = cluster.dir();
     make_clone(&dir);
@@ -103,9 +111,11 @@ fn follow(text: &str) {
     let examples = text.replace("NODE0_PID", &first_pid.to_string());
     walk(&mut cluster, &(as_page(USE_STAND_INS) + &examples));
 
+    assert!(!processes_in(&dir).is_empty(), "the nodes keep their data elsewhere");
     drop(ctrl_c);
     cluster.nodes[0].reap(LIMIT);
-    assert!(cluster.nodes.iter().all(|node| node.status().is_err()), "a node outlived Ctrl-C");
+    // The ports would not tell, because another program may already listen on them.
+    assert_eq!(processes_in(&dir), [""; 0], "these nodes outlived Ctrl-C");
 }
 
 #[test]

@@ -5,11 +5,16 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::process::{kill_process, Pid, Signal};
 
 use crate::support::{can_run, eventually, http, vaultdb, Cluster, Plan, Request};
 
 const LIMIT: Duration = Duration::from_secs(60);
+
+/// A test holds this lock while it runs `vaultdb dev`. That command chooses free ports before its nodes bind them, so two of them could
+/// choose the same port. A test must take the lock before it creates a cluster, which waits for other tests.
+pub static DEV_PORTS: Mutex<()> = Mutex::new(());
 
 /// The only node of the returned cluster is the process of `vaultdb dev`. Also returns what it has printed.
 fn start(args: &[&str]) -> (Cluster, String) {
@@ -49,6 +54,7 @@ fn five_nodes_start_recover_and_stop_together() {
     if !can_run(&["curl"]) {
         return;
     }
+    let _ports = DEV_PORTS.lock();
     let (mut dev, printed) = start(&["--nodes", "5", "--port", "0"]);
     let nodes = listed_nodes(&printed);
     assert_eq!(nodes.len(), 5, "{printed}");
@@ -74,6 +80,7 @@ fn node_avoids_a_port_in_use_and_ends_with_a_killed_parent() {
     if !can_run(&["curl"]) {
         return;
     }
+    let _ports = DEV_PORTS.lock();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let (mut dev, printed) = start(&["--port", &taken.local_addr().unwrap().port().to_string()]);
     paste_commands(&printed);
