@@ -135,8 +135,14 @@ check_step_names() {
 lines_of() { find "$RESULTS" -name "*.$1" -print0 | sort --zero-terminated | xargs --null --no-run-if-empty cat; }
 
 report_failures() {
+    local record
     lines_of panics | sed -n 1,60p | cut -c -300
-    lines_of failed | sed 's/^/failed: /'
+    for record in "$RESULTS"/*.failed; do
+        [ -e "$record" ] || continue
+        sed 's/^/failed: /' "$record"
+        # pytest and the scripts name the cause in their last lines.
+        grep -as . "${record%.failed}.log" | tail -n 4 | cut -c -400 | sed 's/^/    /' || true
+    done
 }
 
 report_skips() {

@@ -41,6 +41,11 @@ class Steps(unittest.TestCase):
         for line in ("failed: a: exit code 1", "failed: b: exit code 1", "failed: c: timed out", " s  d\n"):
             self.assertIn(line, result.stdout)
 
+    def test_the_report_ends_with_the_last_lines_of_each_failed_step(self):
+        result = run("beside a 1 sh -c 'seq 5; exit 3'; waiting b 1 sh -c 'echo the cause >&2; exit 1'; waiting c 1 echo fine")
+        expected = ["failed: a: exit code 3", "    2", "    3", "    4", "    5", "failed: b: exit code 1", "    the cause"]
+        self.assertEqual(result.stdout.splitlines()[-len(expected):], expected)
+
     def test_a_hangup_ends_the_steps_in_the_background_and_reports_earlier_failures(self):
         trace = self.folder() / "trace"
         result = run("""

@@ -14,7 +14,7 @@ BINARY="${VAULTDB_BINARY:-${CARGO_TARGET_DIR:-target}/debug/vaultdb}"
 PROJECT="vaultdb-test-$$"
 export COMPOSE_IMAGE="vaultdb:test-$$"
 
-die() { echo "compose: $*" >&2; exit 1; }
+die() { FAILURE="$*"; echo "compose: $FAILURE" >&2; exit 1; }
 step() { echo "compose: $*"; }
 quietly() { "$@" >"$COMPOSE_WORK/output" 2>&1 || die "$* failed: $(tail -n 30 "$COMPOSE_WORK/output")"; }
 request() { curl --silent --max-time "$REQUEST_SECONDS_MAX" "$@"; }
@@ -171,9 +171,13 @@ start_over_with() {
 }
 
 clean_up() {
-    local code=$?
+    local code=$? command="$BASH_COMMAND"
     [ -z "${WRITER:-}" ] || kill "$WRITER" || true
-    [ "$code" -eq 0 ] || compose logs --tail=30 >&2 || true
+    if [ "$code" -ne 0 ]; then
+        compose logs --tail=30 >&2 || true
+        # The report of a tier repeats only the last lines.
+        echo "compose: ${FAILURE:-$command failed}" >&2
+    fi
     remove_project
     rm -rf "$COMPOSE_WORK"
 }
