@@ -131,7 +131,7 @@ fn bind_ipv6(port: u16) -> io::Result<TcpListener> {
 }
 
 fn bind(what: &str, address: &str) -> Result<TcpListener, Failure> {
-    address.to_socket_addrs().and_then(|resolved| bind_first_own(resolved.collect())).map_err(|error| {
+    address.to_socket_addrs().and_then(|resolved| bind_first_local(resolved.collect())).map_err(|error| {
         let advice = match error.kind() {
             io::ErrorKind::AddrInUse => "Stop the process that uses this port, or choose another port",
             io::ErrorKind::PermissionDenied => "Choose a port above 1023",
@@ -143,17 +143,17 @@ fn bind(what: &str, address: &str) -> Result<TcpListener, Failure> {
 
 /// Binds the first of these addresses that this machine has, IPv4 before IPv6.
 ///
-/// If its port is in use, no other address is tried. Two servers would otherwise share `localhost:11000`, and clients would reach either.
-fn bind_first_own(mut addresses: Vec<SocketAddr>) -> io::Result<TcpListener> {
+/// If that fails, no other address is tried. A second node would otherwise take `localhost:11000` on `::1`, and clients would reach either.
+fn bind_first_local(mut addresses: Vec<SocketAddr>) -> io::Result<TcpListener> {
     addresses.sort_by_key(SocketAddr::is_ipv6);
-    let mut refusal = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in addresses {
         match TcpListener::bind(address) {
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => refusal = error,
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => last_error = error,
             bound => return bound,
         }
     }
-    Err(refusal)
+    Err(last_error)
 }
 
 #[cfg(test)]
@@ -164,9 +164,10 @@ mod tests {
     fn a_port_in_use_is_not_bound_on_another_address_of_the_name() {
         let first = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let taken = first.local_addr().expect("it is bound");
-        let others = [(Ipv6Addr::LOCALHOST, taken.port()).into(), ([127, 0, 0, 2], taken.port()).into()];
-        for addresses in [vec![others[0], taken], vec![taken, others[1]]] {
-            let error = bind_first_own(addresses).expect_err("the port is in use");
+        let ipv6 = SocketAddr::from((Ipv6Addr::LOCALHOST, taken.port()));
+        let other_ipv4 = SocketAddr::from(([127, 0, 0, 2], taken.port()));
+        for addresses in [vec![ipv6, taken], vec![taken, other_ipv4]] {
+            let error = bind_first_local(addresses).expect_err("the port is in use");
             assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
         }
     }
@@ -174,9 +175,9 @@ mod tests {
     #[test]
     fn addresses_of_other_machines_are_skipped() {
         let foreign = SocketAddr::from(([203, 0, 113, 1], 0));
-        let listener = bind_first_own(vec![foreign, (Ipv4Addr::LOCALHOST, 0).into()]).expect("a free port");
+        let listener = bind_first_local(vec![foreign, (Ipv4Addr::LOCALHOST, 0).into()]).expect("a free port");
         assert_eq!(listener.local_addr().expect("it is bound").ip(), Ipv4Addr::LOCALHOST);
-        let error = bind_first_own(vec![foreign]).expect_err("no address is left");
+        let error = bind_first_local(vec![foreign]).expect_err("no address is left");
         assert_eq!(error.kind(), io::ErrorKind::AddrNotAvailable);
     }
 }

@@ -175,7 +175,7 @@ clean_up() {
     [ -z "${WRITER:-}" ] || kill "$WRITER" || true
     if [ "$code" -ne 0 ]; then
         compose logs --tail=30 >&2 || true
-        # The report of a tier repeats only the last lines.
+        # The report of a tier repeats only the last lines, so the cause comes last.
         echo "compose: ${FAILURE:-$command failed}" >&2
     fi
     remove_project

@@ -111,11 +111,13 @@ fn follow(text: &str) {
     let examples = text.replace("NODE0_PID", &first_pid.to_string());
     walk(&mut cluster, &(as_page(USE_STAND_INS) + &examples));
 
-    assert!(!processes_in(&dir).is_empty(), "the nodes keep their data elsewhere");
+    // The page may have killed one node.
+    assert!(processes_in(&dir).len() >= nodes.len() - 1, "the running nodes were not found");
     drop(ctrl_c);
     cluster.nodes[0].reap(LIMIT);
-    // The ports would not tell, because another program may already listen on them.
-    assert_eq!(processes_in(&dir), [""; 0], "these nodes outlived Ctrl-C");
+    // This looks for processes, because another test may already use their ports.
+    let survivors = processes_in(&dir);
+    assert!(survivors.is_empty(), "these nodes outlived Ctrl-C: {survivors:?}");
 }
 
 #[test]

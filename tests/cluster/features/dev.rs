@@ -13,7 +13,7 @@ use crate::support::{can_run, eventually, http, vaultdb, Cluster, Plan, Request}
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A test holds this lock while it runs `vaultdb dev`. That command chooses free ports before its nodes bind them, so two of them could
-/// choose the same port. A test must take the lock before it creates a cluster, which waits for other tests.
+/// choose the same port. Take the lock before the cluster's turn: the reverse order could deadlock.
 pub static DEV_PORTS: Mutex<()> = Mutex::new(());
 
 /// The only node of the returned cluster is the process of `vaultdb dev`. Also returns what it has printed.
