@@ -26,9 +26,8 @@ def cause(line):
     """None if the line is not such an error."""
     layer, refill = FROM_THE_STORAGE_LAYER.search(line), CACHE_FILLED_ANEW.search(line)
     if found := FROM_THE_STORE.search(line):
-        # Any client may meet a compacted revision, except the compactor. Its other errors count like those of any client.
-        was_compacted_twice = layer and layer[1] == "compact" and "compacted" in found[0]
-        return ("compactor: " if was_compacted_twice else "") + found[0].strip()
+        # A client may ask for a compacted revision. The compactor must not find one.
+        return ("compactor: " if layer and layer[1] == "compact" else "") + found[0].strip()
     if not (found := FROM_GRPC.search(line) or refill or layer):
         return None
     if INTERRUPTED.search(line):
