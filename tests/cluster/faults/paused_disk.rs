@@ -227,7 +227,7 @@ fn with_waiting_flush(env: &[(&'static str, &str)]) -> Option<Nodes> {
     // This is more log than a full disk may keep, so the node will flush to purge it.
     nodes.write(3, 0);
     nodes.cluster.must_put(0, "unflushed", "v");
-    // The node is stopped while the disk fills. If it saw the disk nearly full, it would flush while there is still space.
+    // The process is suspended while the disk fills. If it saw the disk nearly full, it would flush while there is still space.
     nodes.cluster.pause(0);
     nodes.disks[0].leave(0);
     nodes.cluster.resume(0);
